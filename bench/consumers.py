@@ -30,13 +30,13 @@ Result = tuple[float, int]      # seconds, and peak memory of the worker in byte
 def fill_queue(pg: Postgres, events: int) -> None:
     pg.execute("SELECT outbox.alter_relay('default', '{\"event_types\": null}')")
     write(pg, events)
-    pg.execute("CALL outbox.drain('default', '5 minutes')")
+    pg.execute("CALL outbox.drain_destination('relay', 'default', '5 minutes')")
     pg.execute("SELECT outbox.alter_relay('default', '{\"event_types\": \"none\"}'); CHECKPOINT")
 
 
 def fill_log(pg: Postgres, events: int) -> None:
     write(pg, events)
-    pg.execute("CALL outbox.drain('default', '5 minutes')")
+    pg.execute("CALL outbox.drain_destination('relay', 'default', '5 minutes')")
     pg.execute("CHECKPOINT")
 
 
@@ -84,9 +84,9 @@ def sql_loop(pg: Postgres, broker: Broker, events: int) -> Result:
 
 
 def handler_relay(pg: Postgres, broker: Broker, events: int) -> Result:
-    pg.execute("""SELECT outbox.create_relay('audit', '{"handler": "on_event"}'), outbox.pause('audit')""")
+    pg.execute("""SELECT outbox.create_relay('audit', '{"handler": "on_event"}'), outbox.pause_destination('relay', 'audit')""")
     fill_log(pg, events)
-    result = time_worker(pg, "outbox.resume('audit')", "outbox_relay lane audit/0",
+    result = time_worker(pg, "outbox.resume_destination('relay', 'audit')", "outbox_relay lane audit/0",
                          "SELECT recorded_at FROM outbox.progress JOIN outbox.relay USING (relay_id)"
                          f" WHERE name = 'audit' AND settled = {events} ORDER BY seq")
     pg.execute("SELECT outbox.drop_relay('audit')")
@@ -101,7 +101,7 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
         return result
 
     prepare(pg, broker)
-    pg.execute("CALL outbox.drain('default')")
+    pg.execute("CALL outbox.drain_destination('relay', 'default')")
     fresh_queues(broker, ["default"])
     pg.execute(SCHEMA)
     pg.set(fsync="on")

@@ -77,7 +77,8 @@ def run(pg, broker, programs, rounds):
         ratios = f"{rate / against[0]:.2f} | {cpu / against[1]:.2f}" if against else "|"
         print(f"| {name} | {rate:,.0f} | {cpu:.1f} us | {ratios} |")
     print(flush=True)
-    pg.execute("SELECT outbox.discard(name, id, 'of the benchmark') FROM outbox.parked JOIN outbox.relay USING (relay_id)")
+    pg.execute("SELECT outbox.skip_event('relay', name, event_id::text) FROM outbox.parked JOIN outbox.relay USING (relay_id)")
+    pg.execute("SELECT outbox.discard_dead('relay', name, reason => 'of the benchmark', older_than => '0') FROM outbox.relay")
     for relay in THREE[1:]:
         pg.execute("SELECT outbox.drop_relay(%s)", (relay,))
     disconnect(pg)

@@ -149,11 +149,11 @@ def block_consumer(trial: Trial) -> None:
     trial.value(emit("bad", trial.size, "1"))
     while not trial.value(has_parked(trial.size)):
         trial.value("""DO $$ DECLARE first uuid := (SELECT min(event_id::text) FROM outbox.receive('a', 1));
-                       BEGIN IF first IS NOT NULL THEN PERFORM outbox.nack('a', first, 'bad'); END IF; END $$""")
+                       BEGIN IF first IS NOT NULL THEN PERFORM outbox.ack_events('a', NULL, first, 'bad'); END IF; END $$""")
 
 
 def receive_parked(trial: Trial) -> None:
-    batch = "SELECT count(*) FROM outbox.receive('a'); SELECT outbox.ack('a')"
+    batch = "SELECT outbox.ack_events('a', array_agg(event_id)) FROM outbox.receive('a')"
     trial.report()
     trial.handle_one("relay", "retries", "skip_event")
     trial.value(emit("good", 100, "-i"))

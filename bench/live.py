@@ -119,7 +119,7 @@ def draw(results: Results, path: Path) -> None:
 
 def run(rig: Rig, parts: list[str], rounds: int, plot: Path | None) -> None:
     cases = [(rate, method) for rate in TRANSACTIONS for method in METHODS if any((rate, method) in PARTS[part] for part in parts)]
-    rig.pg.execute("SELECT outbox.pause('default')")
+    rig.pg.execute("SELECT outbox.pause_destination('relay', 'default')")
     connect(rig.pg, rig.broker)
     rig.pg.set(fsync="on", synchronous_commit="on", full_page_writes="on", track_commit_timestamp="on", wal_level="replica")
     rig.pg.restart()

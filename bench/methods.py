@@ -62,7 +62,7 @@ def relay(rig: Rig) -> Iterator[list[int]]:
     rig.pg.execute("SELECT outbox.create_relay('live')")
     with capture(rig):
         yield []
-    rig.pg.execute("CALL outbox.drain('live')")
+    rig.pg.execute("CALL outbox.drain_destination('relay', 'live')")
     rig.pg.execute("SELECT outbox.drop_relay('live')")
 
 

@@ -32,7 +32,7 @@ PAUSED_RELAY = """
     CREATE EXTENSION outbox_relay;
     CREATE FUNCTION ignore(event jsonb) RETURNS void LANGUAGE sql AS '';
     SELECT outbox.create_relay('paused', '{"handler": "public.ignore"}');
-    SELECT outbox.pause('paused');"""
+    SELECT outbox.pause_destination('relay', 'paused');"""
 
 # Each side has a database.
 SIDES = {

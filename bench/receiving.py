@@ -49,12 +49,6 @@ def take_from_relay(session: Session) -> int:
     return len(ids)
 
 
-def take_whole_batch(session: Session) -> int:
-    ids = ids_of(session.execute("SELECT id, payload FROM outbox.receive('c', %s)", (BATCH,)))
-    session.execute("SELECT outbox.ack('c')")
-    return len(ids)
-
-
 def fill_pgq(session: Session, events: int) -> None:
     """A batch of PgQ is what was committed between two ticks."""
     for _ in range(events // BATCH):
@@ -98,8 +92,8 @@ def create_queues(session: Session) -> list[Queue]:
     session.execute(INSTALL)
     session.execute("CREATE EXTENSION pgq; SELECT pgq.create_queue('q'), pgq.register_consumer('q', 'c')")
     session.execute("CREATE TABLE plain (id bigserial PRIMARY KEY, payload json); CREATE TABLE position (id bigint PRIMARY KEY)")
-    queues = [RELAY, Queue("outbox.receive() and ack()", fill_log, take_whole_batch),
-              Queue("A plain SELECT and one INSERT", fill_table, take_from_table), Queue("PgQ", fill_pgq, take_from_pgq)]
+    queues = [RELAY, Queue("A plain SELECT and one INSERT", fill_table, take_from_table),
+              Queue("PgQ", fill_pgq, take_from_pgq)]
     if script := os.environ.get("PGMQ_SQL"):
         session.execute(Path(script).read_bytes())
         session.execute("SELECT pgmq.create('q')")
@@ -147,14 +141,17 @@ def latencies(pg: Postgres, writer: Session) -> list[float]:
                 listener.pgconn.consume_input()
             listener.execute("SELECT payload::text FROM notified WHERE id = %s", (int(notice.extra),)).fetchall()
 
+        received: list[Any] = []
+
         def receive() -> None:
-            assert client.execute("SELECT payload::text FROM outbox.receive('c', wait => '10 s')").fetchall()
+            received[:] = client.execute("SELECT event_id, payload::text FROM outbox.receive('c', wait => '10 s')").fetchall()
+            assert received
 
         listener.execute("LISTEN n")
         delays = []
         for _ in range(SINGLE_EVENTS):
             delays.append((delay_of(writer, emit, receive, pool), delay_of(writer, notify, listen, pool)))
-            client.execute("SELECT outbox.ack('c')")
+            client.execute("SELECT outbox.ack_events('c', %s)", ([event_id for event_id, _ in received],))
             client.commit()
     return [1000 * median(column) for column in zip(*delays)]
 

@@ -100,7 +100,7 @@ def peak_memory(pg: Postgres, source: Postgres, broker: Broker, rows: int) -> fl
         memory = PeakMemory(wait_until(lambda: pg.pids("outbox_relay pull"), interval=0.01)[0])
         sources.wait_pull(pg, f"pulled >= {rows}", 600)
         memory.finish()
-    pg.execute("CALL outbox.drain('default', '10 minutes')")
+    pg.execute("CALL outbox.drain_destination('relay', 'default', '10 minutes')")
     return float(memory.peak / 2**20)
 
 

@@ -133,7 +133,7 @@ def test_a_filter_removes_the_parked_events_of_a_lane_and_a_consumer(stage):
     handlers.emit(stage.pg, keys=1)
     with clients.client(stage.pg) as client, stage.pg.connect(options="-c debug_discard_caches=0") as session:
         client.receive()
-        client.nack(0)
+        client.fail(0)
         wait_parked(2)
         stage.pg.set(debug_discard_caches=1, autovacuum="off")
         stage.pg.execute("SELECT outbox.declare_queue('default', %s, %s)",

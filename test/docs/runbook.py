@@ -152,7 +152,7 @@ def unroutable(stage):
 
 @contextmanager
 def paused(stage):
-    stage.pg.execute("SELECT outbox.pause('default', 'a test')")
+    stage.pg.execute("SELECT outbox.pause_destination('relay', 'default', 'a test')")
     yield
 
 
@@ -284,7 +284,7 @@ def webhook_deletes_nothing(stage):
 @contextmanager
 def webhook_far_behind(stage):
     create_webhook(stage.pg, stage.receiver, "a", max_backlog=1, event_types="t")
-    stage.pg.execute("SELECT outbox.pause_webhook('a')")
+    stage.pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     handlers.emit(stage.pg, 2)
     stage.pg.set(outbox_relay__retention="6s")
     yield
@@ -308,7 +308,7 @@ def certificate_expires(stage):
 def webhooks_restored(stage):
     create_webhook(stage.pg, stage.receiver, "a")
     create_webhook(stage.pg, stage.receiver, "unpaid")
-    stage.pg.execute("SELECT outbox.pause_webhook('unpaid'); UPDATE outbox.webhook SET log_id = gen_random_uuid()")
+    stage.pg.execute("SELECT outbox.pause_destination('webhook', 'unpaid'); UPDATE outbox.webhook SET log_id = gen_random_uuid()")
     assert stage.pg.execute("SELECT name FROM outbox.webhooks WHERE pause_reason IS NOT NULL") == [("a",)]
     yield
 
@@ -316,7 +316,7 @@ def webhooks_restored(stage):
 @contextmanager
 def webhook_paused(stage):
     create_webhook(stage.pg, stage.receiver, "a", max_backlog=3, event_types="t")
-    stage.pg.execute("SELECT outbox.pause_webhook('a')")
+    stage.pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     handlers.emit(stage.pg, 2)
     yield
 
@@ -408,7 +408,7 @@ CASES = {
     "inbox stalled": (inbox_with(), {"bound": False}),
     "inbox behind": (inbox_with("SELECT pg_sleep(0.3)"), {}),
     "inbox failures": (inbox_with("SELECT 1 / 0", max_attempts=1), {}),
-    "inbox paused": (inbox_with(then="SELECT outbox.pause_inbox('in')"), {}),
+    "inbox paused": (inbox_with(then="SELECT outbox.pause_destination('inbox', 'in')"), {}),
     "pull stalled": (pull_with("ALTER TABLE outbox RENAME TO gone", "ALTER TABLE gone RENAME TO outbox"), {}),
     "pull incomplete": (pull_with("ALTER TABLE outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;"
                                   " CREATE POLICY few ON outbox USING (id < 0)", "CREATE POLICY every ON outbox USING (true)"), {}),

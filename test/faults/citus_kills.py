@@ -64,7 +64,7 @@ def test_no_event_is_lost_false_or_out_of_order_through_kills_and_a_rebalance(ma
             writer.join()
     for node in cluster.workers:
         wait_until(lambda node=node: not node.execute("TABLE pg_prepared_xacts"), 120)
-        node.execute("CALL outbox.drain('r')")
+        node.execute("CALL outbox.drain_destination('relay', 'r')")
         assert node.value("SELECT count(*) FROM outbox.event") > 0
 
     records = [json.loads(record.body) for record in kafka.read(kafka.route)]

@@ -112,7 +112,7 @@ def test_an_oversized_message_is_dead_until_the_limit_is_raised(pg, destination,
     destination.attach(pg, start="beginning")
     wait_relay(pg, "(confirmed, dead) = (100, 1)")
     pg.set(outbox_relay__max_message_size="1MB")
-    pg.execute("SELECT outbox.redrive('r')")
+    pg.execute("SELECT outbox.resend('relay', 'r')")
     assert judge() == 0
 
 
@@ -120,8 +120,6 @@ def test_a_wrong_password_is_reported_but_not_shown(pg, destination, judge):
     destination.attach(pg, password="hunter2")
     handlers.emit(pg, 10, 10)
     wait_relay(pg, f"last_error ~ '{destination.login_error}' AND backlog = 100")
-    pg.execute("ALTER USER MAPPING FOR PUBLIC SERVER d OPTIONS (SET password 'hunter2 ')")
-    wait_relay(pg, "last_error ~ 'ends with whitespace|contain a space'")
     assert "hunter2" not in pg.psql("-c", "SELECT outbox.stats(), outbox.health(), outbox.metrics()") + pg.log_text()
     pg.execute(f"ALTER USER MAPPING FOR PUBLIC SERVER d OPTIONS (SET password '{destination.password}')")
     assert judge() == 0

@@ -56,7 +56,7 @@ def one_of_three_full(seconds):
             for relay, (_, full) in load.more.items():
                 connection.channel().queue_delete(full)
         for relay in load.relays:
-            load.pg.execute("SELECT outbox.retry(%s)", (relay,))
+            load.pg.execute("SELECT outbox.retry_now('relay', %s)", (relay,))
     return fault
 
 
@@ -85,7 +85,7 @@ def bind_the_rest(seconds):
                                for messages in load.collect().values()), 30, "what has a binding does not wait for what has none")
         with_bindings(load, range(2, steady.KEYS + 1, 2))
         for relay in load.relays:
-            load.pg.execute("SELECT outbox.retry(%s)", (relay,))
+            load.pg.execute("SELECT outbox.retry_now('relay', %s)", (relay,))
     return fault
 
 
@@ -104,7 +104,7 @@ def park_ten_thousand(load):
     load.binding = "#"
     for relay in load.relays:
         load.declare(relay)
-        load.pg.execute("SELECT outbox.retry(%s)", (relay,))
+        load.pg.execute("SELECT outbox.retry_now('relay', %s)", (relay,))
     for relay in load.relays:
         wait_until(lambda: load.stats(relay)["parked"] == 0, 60, "none is parked any more")
     peak = memory.finish()

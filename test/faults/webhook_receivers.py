@@ -32,7 +32,7 @@ def test_nothing_is_lost_or_reordered(brokerless, receiver, note):
         emit(pg, KEYS, PER_STEP, first=1 + step * PER_STEP)
         receiver.wait(len(receiver.accepted()) + 500)
         kill()
-    pg.execute("CALL outbox.drain('outbox.webhooks')")
+    pg.execute("CALL outbox.drain_destination('relay', 'outbox.webhooks')")
     wait_until(lambda: pg.value("SELECT sum(backlog) FROM outbox.webhooks") == 0, 120, "everything is delivered")
     for name, secret in secrets.items():
         requests = [request for request in receiver.requests if request.path == f"/{name}"]
@@ -58,7 +58,7 @@ def test_the_results_of_a_transform_keep_their_ids_and_bodies_through_kills(brok
         emit(pg, KEYS, 20, first=1 + step * 20)
         receiver.wait(before + chance.randrange(1, 700))
         kill()
-    pg.execute("CALL outbox.drain('outbox.webhooks')")
+    pg.execute("CALL outbox.drain_destination('relay', 'outbox.webhooks')")
     wait_until(lambda: pg.value("SELECT backlog + dead FROM outbox.webhooks") == 0, 120, "everything is delivered")
     expected = transforms.in_parts(range(1, KEYS + 1), len(kills) * 20)
     assert transforms.by_key([request.json for request in receiver.accepted()], "n", "part") == expected

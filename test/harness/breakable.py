@@ -379,14 +379,16 @@ class Consumer(WithFunction):
                     session.commit()
 
     def _handle_batch(self, session: psycopg.Connection[Any]) -> None:
+        handled = []
         for event_id, event in session.execute(self.RECEIVE, (NAME,)).fetchall():
             try:
                 with session.transaction():
                     session.execute("SELECT handle(%s)", (event,))
             except psycopg.errors.RaiseException as error:
-                session.execute("SELECT outbox.nack(%s, %s, %s)", (NAME, event_id, error.diag.message_primary))
+                session.execute("SELECT outbox.ack_events(%s, %s, %s, %s)", (NAME, handled, event_id, error.diag.message_primary))
                 return
-        session.execute("SELECT outbox.ack(%s)", (NAME,))
+            handled.append(event_id)
+        session.execute("SELECT outbox.ack_events(%s, %s)", (NAME, handled))
 
 
 class Inbox(WithFunction):

@@ -47,18 +47,17 @@ class Client:
         wait_until(lambda: pg.value("SELECT wait_event_type FROM pg_stat_activity WHERE pid = %s", (self.pid,)) == "Extension")
         return result
 
-    def ack(self):
-        self.session.execute("SELECT outbox.ack('c')")
-        self.session.commit()
+    def ack_all(self):
+        self.ack_events(range(len(self.rows)))
 
     def ack_events(self, places=(), failed=None, error=None):
         self.session.execute("SELECT outbox.ack_events('c', %s, %s, %s)",
                              ([self.rows[place][2] for place in places], None if failed is None else self.rows[failed][2], error))
         self.session.commit()
 
-    def nack(self, place=0, error="it broke"):
-        self.session.execute("SELECT outbox.nack('c', %s, %s)", (self.rows[place][2], error))
-        self.session.commit()
+    def fail(self, place=0, error="it broke"):
+        """Acknowledges the events before that one."""
+        self.ack_events(range(place), place, error)
 
     def take(self, count):
         """Acknowledges batches until it has so many events."""
@@ -67,7 +66,7 @@ class Client:
             batch = self.receive()
             assert batch, f"only {len(taken)} of {count} events have come"
             taken += batch
-            self.ack()
+            self.ack_all()
         return taken
 
 

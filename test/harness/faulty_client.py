@@ -25,18 +25,20 @@ def run_batch(session, chance):
     if chance.random() < 0.1:
         session.execute("INSERT INTO app.visit DEFAULT VALUES")
     events = session.execute(RECEIVE, (chance.choice([1, 10, 50]),)).fetchall()
+    handled = []
     for event in events:
         event_id, event_type, *_ = event
         if event_type == "kills":
             os._exit(1)
         if event_type == "fails" or chance.random() < 0.003:
-            session.execute("SELECT outbox.nack('c', %s, 'it broke')", (event_id,))
+            session.execute("SELECT outbox.ack_events('c', %s, %s, 'it broke')", (handled, event_id))
             break
         session.execute("INSERT INTO app.effect (event_id, event_type, key, n) VALUES (%s, %s, %s, %s)", event)
+        handled.append(event_id)
         if event_type == "t" and chance.random() < 0.1:
             session.execute("INSERT INTO app.echo DEFAULT VALUES")
     else:
-        session.execute("SELECT outbox.ack('c')")
+        session.execute("SELECT outbox.ack_events('c', %s)", (handled,))
     session.rollback() if not events or chance.random() < 0.1 else session.commit()
 
 

@@ -37,7 +37,7 @@ class Stage:
 
     def pause(self, relay="default", reason=None):
         """Pauses the relay and waits for its lanes to exit. Until then they may still deliver."""
-        self.pg.execute("SELECT outbox.pause(%s, %s)", (relay, reason))
+        self.pg.execute("SELECT outbox.pause_destination('relay', %s, %s)", (relay, reason))
         wait_until(lambda: self.pg.value("SELECT bool_and(state = 'paused') FROM outbox.stats() WHERE relay = %s", (relay,)),
                    30, f"the relay {relay} is paused")
 

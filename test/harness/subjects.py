@@ -79,16 +79,18 @@ class Consumer(Relay):
     def _run_client(self):
         with suppress(psycopg.OperationalError), self.pg.connect(user="app", autocommit=False) as session:
             while True:
+                handled = []
                 for event_id, event in session.execute("SELECT event_id, jsonb_build_object('entity_id', entity_id, 'payload',"
                                                        " payload)::text FROM outbox.receive('a', wait => '1 s')").fetchall():
                     try:
                         with session.transaction():
                             session.execute("SELECT app.on_event(%s)", (event,))
                     except psycopg.DataError as error:
-                        session.execute("SELECT outbox.nack('a', %s, %s)", (event_id, str(error)))
+                        session.execute("SELECT outbox.ack_events('a', %s, %s, %s)", (handled, event_id, str(error)))
                         break
+                    handled.append(event_id)
                 else:
-                    session.execute("SELECT outbox.ack('a')")
+                    session.execute("SELECT outbox.ack_events('a', %s)", (handled,))
                 session.commit()
 
 

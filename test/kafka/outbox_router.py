@@ -97,7 +97,7 @@ def test_after_the_switch_the_same_rows_make_the_same_records(pg, real_kafka, no
         write(pg)
         switch(pg, debezium)
     write(pg)
-    pg.execute("CALL outbox.drain('kafka')")
+    pg.execute("CALL outbox.drain_destination('relay', 'kafka')")
 
     theirs, ours = read(kafka)
     assert sum(map(len, theirs.values())) == len(ROWS) and len(theirs) == PARTITIONS * len(TYPES)

@@ -56,6 +56,6 @@ def test_a_session_emits_and_decides_whatever_its_replication_role(log):
     with log.connect() as session:
         session.execute("SET session_replication_role = replica")
         session.execute("SELECT outbox.emit('t', '{}'), outbox.emit('t', '{}', event_id => gen_random_uuid())")
-        session.execute("SELECT outbox.pause('default')")
+        session.execute("SELECT outbox.pause_destination('relay', 'default')")
     assert log.value("SELECT count(*) FROM outbox.event") == 2
     assert log.value("SELECT paused_at IS NOT NULL FROM outbox.relay")

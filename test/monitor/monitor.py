@@ -28,11 +28,11 @@ def test_the_exporter_and_outbox_metrics_say_the_same(stage, prometheus):
     stage.pg.execute(f"""SELECT outbox.alter_relay('default', '{{"watch_queues": "{stage.queue}"}}')""")
     wait_until(lambda: stage.pg.value("SELECT sum(messages) FROM outbox.queue_stats()") == 500, 20, "the queue is watched")
     stage.wait_settled()
-    stage.pg.execute("SELECT outbox.create_relay('paused'); SELECT outbox.pause('paused')")
+    stage.pg.execute("SELECT outbox.create_relay('paused'); SELECT outbox.pause_destination('relay', 'paused')")
     stage.wait_state("paused", relay="paused")
     stage.pg.execute(handlers.SCHEMA)
     handlers.create_inbox(stage.pg, "missing")
-    stage.pg.execute("SELECT outbox.pause_inbox('in')")
+    stage.pg.execute("SELECT outbox.pause_destination('inbox', 'in')")
     exported = values(classic(prometheus.exported()))
     own = values(openmetrics(stage.pg.value("SELECT outbox.metrics()")))
     assert len(own) > 100
@@ -40,7 +40,7 @@ def test_the_exporter_and_outbox_metrics_say_the_same(stage, prometheus):
 
 
 def test_the_sql_exporter_gives_prometheus_the_same_series(stage):
-    stage.pg.execute("""CREATE ROLE watcher LOGIN IN ROLE pg_monitor; SELECT outbox.create_relay('a "b"'), outbox.pause('a "b"')""")
+    stage.pg.execute("""CREATE ROLE watcher LOGIN IN ROLE pg_monitor; SELECT outbox.create_relay('a "b"'), outbox.pause_destination('relay', 'a "b"')""")
     stage.write(500)
     stage.wait_settled()
     prometheus = PrometheusWithSqlExporter(stage.pg.directory / "prometheus",
@@ -81,7 +81,7 @@ def test_alerts_fire_and_clear_again(stage, prometheus, receiver, note):
     stage.pg.execute("SELECT outbox.ping_webhook('a')")
     wait_firing(("OutboxDegraded", "webhook failures"), ("OutboxDegraded", "webhook behind"))
     stage.pg.set(outbox_relay__webhook_allowed_networks="127.0.0.1")
-    stage.pg.execute("SELECT outbox.resume_webhook('a')")
+    stage.pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
     wait_firing()
 
     # Three at once.
@@ -96,7 +96,7 @@ def test_alerts_fire_and_clear_again(stage, prometheus, receiver, note):
     stage.pg.execute("SELECT outbox.archive_to(NULL)")
     stage.pg.execute("UPDATE divisor SET n = 1")
     stage.pg.execute("SELECT outbox.reconcile('t')")
-    stage.pg.execute("SELECT outbox.discard('default')")
+    stage.pg.execute("SELECT outbox.discard_dead('relay', 'default', older_than => '0')")
     stage.pg.set(outbox_relay__retention=None)
     stage.broker.delete(queues=["full"])
     wait_firing()

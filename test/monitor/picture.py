@@ -48,7 +48,7 @@ def tell(stage, consumer):
         stage.pg.execute("SELECT outbox.emit('order.paid', '{}') FROM generate_series(1, 40)")
         time.sleep(12)
         stage.broker.declare(stage.queue, binding="order.*")
-    stage.pg.execute("SELECT outbox.retry('default')")
+    stage.pg.execute("SELECT outbox.retry_now('relay', 'default')")
     time.sleep(20)
     return story
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from harness import build, java, node, releases
+from harness import build, java, node
 from harness.pages import blocks, section
 from harness.waiting import wait_until
 
@@ -184,19 +184,13 @@ def test_a_slow_handler_commits_in_time_and_repeats_no_call(pg, calls, note, res
     assert calls() == event_ids(pg)[:handled]
 
 
-@pytest.mark.parametrize("catalog", ["current", "1.4"])
-def test_not_now_keeps_the_finished_work_and_uses_no_attempt(pg, calls, capfd, catalog):
-    if catalog == "1.4":
-        pg.execute("DROP TABLE activity, known; DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '1.4';"
-                   + SCHEMA.format(role="indexer"))
+def test_not_now_keeps_the_finished_work_and_uses_no_attempt(pg, calls, capfd):
     pg.execute("SELECT outbox.emit('good', '0'), outbox.emit('good', '0', 'thing', '1'), outbox.emit('bad', '0'),"
                " outbox.emit('good', '0')")
     first, postponed, *rest = event_ids(pg)
     with calls.process():
         wait_handled(pg, 3)
         assert calls() == [first, postponed, postponed, postponed, *rest]
-        if catalog == "1.4":
-            releases.update(pg)
         emit_slow(pg, 2, 0)
         wait_handled(pg, 5)
     assert pg.execute("SELECT event_type FROM outbox.parked") == [("bad",)]

@@ -36,5 +36,5 @@ class Probes:
 
     def receive(self, _):
         with self._client.transaction():
-            self._client.execute("SELECT * FROM outbox.receive('consumer', 100, %s)", (f"{2 * LOST_AFTER} s",))
-            self._client.execute("SELECT outbox.ack('consumer')")
+            self._client.execute("SELECT outbox.ack_events('consumer', array_agg(event_id))"
+                                 "  FROM outbox.receive('consumer', 100, %s)", (f"{2 * LOST_AFTER} s",))

@@ -9,7 +9,6 @@ import pytest
 from pika.exceptions import ChannelClosedByBroker
 from psycopg import errors
 
-from harness import releases
 from harness.consumer import read_queue
 from harness.waiting import wait_until
 
@@ -162,7 +161,7 @@ def test_an_open_transaction_that_has_declared_a_queue_blocks_nothing(stage, que
     stage.wait_settled()
     with stage.pg.connect() as first, first.transaction():
         first.execute("SELECT outbox.declare_queue('default', 'search')")
-        stage.pg.execute("SET lock_timeout = '2s'; SELECT outbox.declare_queue('default', 'search'), outbox.pause('default')")
+        stage.pg.execute("SET lock_timeout = '2s'; SELECT outbox.declare_queue('default', 'search'), outbox.pause_destination('relay', 'default')")
 
 
 @pytest.mark.server(outbox_relay__connect_timeout="30s")
@@ -174,10 +173,3 @@ def test_a_session_that_waits_for_a_silent_broker_can_be_cancelled(stage):
             session.execute("SELECT outbox.declare_queue('default', 'search')")
         assert time.monotonic() - began < 10
         assert session.execute("SELECT 1").fetchone() == (1,)
-
-
-def test_a_role_for_backups_can_dump_the_declared_queues_after_the_update(make_server):
-    pg = make_server().start()
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.5'; CREATE ROLE backup; SELECT outbox.grant_access('backup', 'backup')")
-    releases.update(pg)
-    assert pg.execute("SELECT bool_and(has_table_privilege('backup', t, 'SELECT')) FROM pg_extension, unnest(extconfig) AS t") == [(True,)]

@@ -194,7 +194,7 @@ def test_the_recipe_reproduces_debeziums_topic_key_and_id(pg):
         pg.execute(blocks(section(PAGE, "## Kafka"))[0][1].replace("kafka1,kafka2", f"127.0.0.1:{destination.mock.port}"))
         pg.execute(blocks(section("how-to/migrating.md", "## From Debezium's outbox"))[0][1].replace("'default'", "'kafka'"))
         row = pg.value("INSERT INTO outboxevent VALUES (gen_random_uuid(), 'Order', '42', 'Paid', '[1]') RETURNING id::text")
-        pg.execute("CALL outbox.drain('kafka')")
+        pg.execute("CALL outbox.drain_destination('relay', 'kafka')")
         record, = destination.read("outbox.event.Order")
         assert (record.key, record.fields["id"], record.body) == ("42", row, b"[1]")
 

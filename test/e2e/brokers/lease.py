@@ -77,7 +77,7 @@ def test_whoever_holds_the_lease_under_another_name_keeps_the_lane_out(stage):
     stage.pause()
     with stage.broker.connect() as other:
         other.channel().queue_declare(lease + "-2", exclusive=True)
-        stage.pg.execute("SELECT outbox.resume('default')")
+        stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
         assert lease + "-2" in stage.wait_state("waiting for lease")["detail"]
         before = stage.stats()["published"]
         stage.write(20)

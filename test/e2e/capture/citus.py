@@ -190,7 +190,7 @@ def test_one_call_gives_every_node_the_destinations_secrets_and_grants(cluster, 
     secret = create_webhook(pg, receiver, "w", headers={"key": "hunter2"})
     assert [problem for problem, _ in cluster.problems()] == ["node differs"] * 2
     assert "distribute_config" in refusal(pg, track())
-    assert "Commit first" in refusal(pg, "SELECT outbox.pause_webhook('w')", "SELECT outbox.distribute_config()")
+    assert "Commit first" in refusal(pg, "SELECT outbox.pause_destination('webhook', 'w')", "SELECT outbox.distribute_config()")
     assert {("webhooks", "w", "created"), ("objects", "USER MAPPING FOR PUBLIC SERVER mq", "created")} < {*cluster.distribute()}
     assert roles.run(pg, "ann", "SELECT * FROM outbox.distribute_config()") == []
     transaction(pg, track(), ROWS, user="ann")
@@ -229,7 +229,7 @@ def test_a_pause_and_discarded_events_on_a_worker_show_on_the_coordinator(cluste
     worker = cluster.workers[0]
     create_webhook(pg, receiver, "w")
     cluster.distribute()
-    worker.execute("SELECT outbox.pause_webhook('w'), outbox.emit('t', '{}')")
+    worker.execute("SELECT outbox.pause_destination('webhook', 'w'), outbox.emit('t', '{}')")
     assert [problem for problem, _ in cluster.problems()] == ["paused"]
     wait_until(lambda: worker.value("SELECT backlog FROM outbox.webhooks"))
     pg.execute("SELECT outbox.drop_webhook('w')")

@@ -29,14 +29,14 @@ def cluster(make_server, receiver):
 def test_a_drain_waits_for_the_workers(cluster, receiver):
     pg, worker = cluster.coordinator, cluster.workers[1]
     pg.execute("CREATE ROLE monitor LOGIN IN ROLE pg_monitor")
-    worker.execute("SELECT outbox.pause('outbox.webhooks')")
+    worker.execute("SELECT outbox.pause_destination('relay', 'outbox.webhooks')")
     wait_until(lambda: worker.value("SELECT state = 'paused' FROM outbox.stats()"))
     pg.execute("DELETE FROM t")
-    for call in "drain_destination('webhook', 'w', '1s')", "drain('outbox.webhooks', '1s')":
+    for call in "drain_destination('webhook', 'w', '1s')", "drain_destination('relay', 'outbox.webhooks', '1s')":
         with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match=f"{worker.port}.*committed before the call"):
             roles.run(pg, "monitor", f"CALL outbox.{call}")
         assert pg.value(f"SELECT success FROM run_command_on_coordinator($$CALL outbox.{call}$$)")
-    worker.execute("SELECT outbox.resume('outbox.webhooks')")
+    worker.execute("SELECT outbox.resume_destination('relay', 'outbox.webhooks')")
     pg.execute("CALL outbox.drain_destination('webhook', 'w')")
     assert len(receiver.requests) == 40
     worker.stop()

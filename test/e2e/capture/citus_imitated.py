@@ -22,7 +22,7 @@ def test_the_extension_and_its_relays_can_be_changed_in_prepared_transactions(ma
     pg.execute("COMMIT PREPARED 'change'")
     pg.execute("SELECT outbox.emit('t', '{}')")
     wait_until(lambda: pg.value("SELECT count(*) = 1 FROM seen"), 30)
-    prepare(pg, "SELECT outbox.pause('first')")
+    prepare(pg, "SELECT outbox.pause_destination('relay', 'first')")
     pg.execute("ROLLBACK PREPARED 'change'")
     prepare(pg, """SELECT outbox.create_relay('second', '{"handler": "see"}')""")
     pg.execute("COMMIT PREPARED 'change'")

@@ -157,10 +157,10 @@ def test_a_pull_waits_before_a_relay_would_lose_events(pg, source):
     prepare(pg, source)
     pg.execute(handlers.SCHEMA)
     handlers.create_relay(pg, max_retained=3)
-    pg.execute("SELECT outbox.pause(name) FROM outbox.relay")
+    pg.execute("SELECT outbox.pause_destination('relay', name) FROM outbox.relay")
     insert(source, 100, 150)
     adopt(pg)
     wait_problem(pg, "pull stalled", "max_retained")
     assert pending(source) > 0 and pg.value("SELECT outbox.log_size()") < 3 * 2 ** 20
-    pg.execute("SELECT outbox.resume(name) FROM outbox.relay")
+    pg.execute("SELECT outbox.resume_destination('relay', name) FROM outbox.relay")
     handlers.assert_exact(pg, 15_000)

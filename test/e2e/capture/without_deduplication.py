@@ -5,7 +5,7 @@ import json
 import psycopg
 import pytest
 
-from harness import releases, roles, sources
+from harness import roles, sources
 from harness.pages import run_sql
 from harness.receiver import create_webhook
 from harness.waiting import wait_until
@@ -109,16 +109,6 @@ def test_it_is_refused_for_a_new_and_for_a_running_pull(brokerless, make_server)
         sources.adopt(brokerless, deduplicate=True)
 
 
-def test_it_needs_the_update_of_an_older_catalog(make_server):
-    pg = make_server().start()
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.4';" + TABLE)
-    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match='"deduplicate" needs'):
-        adopt(pg)
-    assert pg.value("SELECT state FROM outbox.trace_event(%s)", (RANDOM_ID,)) == "unknown"
-    releases.update(pg)
-    assert adopt(pg) == []
-
-
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
 @pytest.mark.parametrize("event_id", [RANDOM_ID, ORDERED_ID], ids=["UUIDv4", "UUIDv7"])
 def test_an_event_is_traced_by_its_entity_and_is_skipped_and_discarded_by_its_id(pg, receiver, event_id):
@@ -141,6 +131,6 @@ def test_an_event_is_traced_by_its_entity_and_is_skipped_and_discarded_by_its_id
     assert ask(pg, f"SELECT outbox.skip_event(kind, name, %s) {destinations}", event_id) == [(True,), (True,)]
     pg.execute("SELECT outbox.resume_destination('relay', 'sink')")
     wait_until(lambda: ask(pg, "SELECT state FROM outbox.trace_event(%s)", event_id) == [("dead",), ("dead",)], 60)
-    pg.execute("CALL outbox.drain('sink')")
+    pg.execute("CALL outbox.drain_destination('relay', 'sink')")
     assert ask(pg, f"SELECT outbox.discard_dead(kind, name, %s) {destinations}", event_id) == [(1,), (1,)]
     wait_until(lambda: states(pg, "2") == {"sink": "discarded", "hook": "discarded"}, 60)

@@ -6,7 +6,7 @@ import time
 import psycopg
 import pytest
 
-from harness import handlers, releases, roles, sources, transforms
+from harness import handlers, roles, sources, transforms
 from harness.handlers import emit
 from harness.receiver import create_webhook, first_arrivals, wait_webhook
 from harness.waiting import wait_until
@@ -131,7 +131,8 @@ def test_a_resent_delivery_goes_first_in_its_key_and_leaves_other_retries_alone(
 
 def test_an_old_delivery_is_not_late_when_it_is_resent(pg, receiver):
     kill_deliveries(pg, receiver, 1)
-    pg.execute("UPDATE outbox.webhook_delivery SET queued_at = now() - interval '3 days'; SELECT outbox.pause_webhook('a')")
+    pg.execute("UPDATE outbox.webhook_delivery SET queued_at = now() - interval '3 days';"
+               " SELECT outbox.pause_destination('webhook', 'a')")
     assert call(pg, "resend('webhook', 'a')") == 1
     wait_webhook(pg, "a", "(backlog, dead) = (1, 0)")
     assert ask(pg, "SELECT problem FROM outbox.problems()") == []
@@ -214,7 +215,7 @@ def test_bad_input_is_refused_with_a_hint(pg, receiver):
 
 def test_a_reader_of_dead_letters_cannot_see_pending_payloads(pg, receiver):
     create_webhook(pg, receiver, "a")
-    pg.execute("SELECT outbox.pause_webhook('a')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     emit(pg, 1)
     wait_webhook(pg, "a", "backlog = 1")
     assert roles.warnings(pg, "oncall", """
@@ -242,22 +243,6 @@ def test_only_a_webhook_with_its_own_dead_retention_loses_dead_letters(pg, recei
         create_webhook(pg, receiver, "never", dead_retention=0)
 
 
-def test_a_delivery_that_died_before_the_update_can_be_resent(make_server, receiver):
-    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.1'; SELECT outbox.drop_relay('default')")
-    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
-        create_webhook(pg, receiver, "a", dead_retention=60)
-    receiver.answer = lambda request: 400
-    create_webhook(pg, receiver, "a", retry_schedule=[1])
-    emit(pg, 1)
-    wait_webhook(pg, "a", "dead = 1")
-    releases.update(pg)
-    receiver.answer = lambda request: 200
-    dead, = wait_dead(roles.with_operator(pg), 1)
-    assert call(pg, "resend('webhook', 'a', %s)", dead) == 1
-    assert receiver.wait(1)[0].headers["webhook-id"] == dead
-
-
 def test_an_event_that_only_gets_429_stays_pending_and_is_reported(pg, receiver):
     receiver.answer = lambda request: (429, {"retry-after": 1}, b"")
     create_webhook(pg, receiver, "a", retry_schedule=[1])
@@ -271,7 +256,7 @@ def test_an_event_that_only_gets_429_stays_pending_and_is_reported(pg, receiver)
 
 def test_resending_makes_a_webhook_drop_no_new_events(pg, receiver):
     kill_deliveries(pg, receiver, 2, max_backlog=2)
-    pg.execute("SELECT outbox.pause_webhook('a')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     assert [call(pg, "resend('webhook', 'a')") for _ in range(2)] == [2, 0]
     emit(pg, 1, first=3)
     wait_webhook(pg, "a", "(backlog, deferred, dead, dropped) = (3, 1, 0, 0)")

@@ -114,10 +114,10 @@ def test_a_pull_is_paused_and_resumed(pg, make_server):
 
 def test_bad_calls_name_the_right_one(pg, receiver):
     create_webhook(pg, receiver, "a")
-    hints = {**dict.fromkeys(("SELECT outbox.pause('a')", "SELECT outbox.resume('a')", "SELECT outbox.retry('a')",
-                              "CALL outbox.drain('a')"), "Its kind is 'webhook'"),
+    hints = {**dict.fromkeys(("SELECT outbox.pause_destination('relay', 'a')", "SELECT outbox.resume_destination('relay', 'a')",
+                              "SELECT outbox.retry_now('relay', 'a')", "CALL outbox.drain_destination('relay', 'a')"),
+                             "Its kind is 'webhook'"),
              "SELECT outbox.pause_destination('hook', 'a')": "webhook",
-             "SELECT outbox.retry_now('relay', 'a')": "outbox.",
              "SELECT outbox.skip_event('webhook', 'a', NULL)": "trace_row",
              "CALL outbox.drain_destination('webhook', 'b')": "outbox.webhooks",
              "CALL outbox.drain_destination('inbox', 'a')": "relay or webhook"}
@@ -135,8 +135,7 @@ def test_resending_to_a_disabled_webhook_says_to_resume_it(pg, receiver):
     assert "outbox.resume_destination('webhook', 'a')" in messages(pg, "SELECT outbox.resend('webhook', 'a')")
 
 
-@pytest.mark.parametrize("call", ["resend('webhook', 'a')", "redrive_webhook('a')"])
-def test_a_dead_event_is_transformed_again_but_a_retry_keeps_its_bytes(pg, receiver, call):
+def test_a_dead_event_is_transformed_again_but_a_retry_keeps_its_bytes(pg, receiver):
     pg.execute(transforms.SCHEMA)
     receiver.answer = lambda request: 400
     create_webhook(pg, receiver, "a", retry_schedule=[1], **transforms.PARTS)
@@ -146,7 +145,7 @@ def test_a_dead_event_is_transformed_again_but_a_retry_keeps_its_bytes(pg, recei
     pg.execute("CREATE OR REPLACE FUNCTION app.parts(event jsonb, destination text) RETURNS SETOF jsonb LANGUAGE sql"
                " AS $$ SELECT jsonb_build_object('fixed', event -> 'payload') $$")
     receiver.answer = lambda request: 200
-    pg.execute(f"SELECT outbox.{call}")
+    pg.execute("SELECT outbox.resend('webhook', 'a')")
     resent, = receiver.wait(1)
     assert resent.json == {"fixed": {"n": 1}}
     assert resent.headers["webhook-id"] == receiver.requests[0].headers["webhook-id"]
@@ -181,7 +180,7 @@ def test_a_fixed_transform_may_make_more_results(pg, receiver):
 
 def test_a_backfill_is_not_in_the_backlog_of_another_relay(with_roles):
     pg = with_roles
-    pg.execute("""SELECT outbox.create_relay('other', '{"handler": "public.ignore"}'), outbox.pause('other');
+    pg.execute("""SELECT outbox.create_relay('other', '{"handler": "public.ignore"}'), outbox.pause_destination('relay', 'other');
                   CREATE TABLE t AS SELECT generate_series(1, 500) AS id; ALTER TABLE t ADD PRIMARY KEY (id);
                   SELECT outbox.track('t')""")
     jobs.wait(pg, pg.value("""SELECT outbox.backfill('t', '{"relay": "sink"}')"""))
@@ -195,7 +194,8 @@ def test_declaring_a_queue_retries_unroutable_events(stage):
     emit(stage.pg, 1)
     wait_until(lambda: stage.pg.value("SELECT count(*) FROM outbox.parked"))
     stage.pause()
-    stage.pg.execute("UPDATE outbox.parked SET next_attempt_at = now() + '1 hour'; SELECT outbox.resume('default')")
+    stage.pg.execute("UPDATE outbox.parked SET next_attempt_at = now() + '1 hour';"
+                     " SELECT outbox.resume_destination('relay', 'default')")
     try:
         stage.pg.execute("SELECT outbox.declare_queue('default', 'late')")
         wait_until(lambda: stage.broker.depth("late") == 1, 30)

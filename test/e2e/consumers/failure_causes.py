@@ -114,7 +114,7 @@ def test_new_options_end_a_consumers_backoff_and_wait_for_no_batch(pg):
     handlers.emit(pg, 30)
     with clients.client(pg) as client:
         while client.receive(wait="0"):
-            client.nack()
+            client.fail()
         pg.execute("UPDATE outbox.parked SET next_attempt_at = now() + interval '4 minutes'")
         client.session.commit()
         handlers.emit(pg, 31, first=2)

@@ -16,7 +16,7 @@ def pg(start_installed):
 
 
 def drain(pg):
-    pg.execute("CALL outbox.drain('audit')")
+    pg.execute("CALL outbox.drain_destination('relay', 'audit')")
 
 
 def errors(pg):
@@ -31,11 +31,11 @@ def test_filters_lanes_pause_drain_verify_and_stats_work(pg):
     pg.execute("""SELECT outbox.emit('other', '{}'), outbox.alter_relay('audit', '{"lanes": 3}')""")
     emit(pg, 50, 20, first=41)
     drain(pg)
-    pg.execute("SELECT outbox.pause('audit')")
+    pg.execute("SELECT outbox.pause_destination('relay', 'audit')")
     emit(pg, 50, first=61)
     wait_until(lambda: pg.value("SELECT bool_and(state = 'paused') FROM outbox.stats()"))
     assert handlers.calls(pg) == 3000
-    pg.execute("SELECT outbox.resume('audit')")
+    pg.execute("SELECT outbox.resume_destination('relay', 'audit')")
     drain(pg)
     assert_exact(pg, 3050)
     wait_until(lambda: pg.value("SELECT sum(confirmed) FROM outbox.stats()") == 3050)
@@ -51,7 +51,7 @@ def test_a_poison_event_delays_only_its_key_and_can_be_redriven(pg, note):
     assert errors(pg) == {"7": "handler failed: division by zero (SQLSTATE 22012)"}
     assert_exact(pg, 9949)
     note(f"{handlers.calls(pg)} of 10000 handled; blocked: {pg.execute('SELECT ordering_key, waiting FROM outbox.blocked_keys')}")
-    pg.execute("DELETE FROM app.trap; SELECT outbox.redrive('audit')")
+    pg.execute("DELETE FROM app.trap; SELECT outbox.resend('relay', 'audit')")
     assert_exact(pg, 10_000)
     assert pg.execute("SELECT settled, problem FROM outbox.verify('audit')") == [(10_000, None)]
 
@@ -161,7 +161,7 @@ def test_a_handler_recovers_from_a_changed_column_type(pg):
     wait_calls(pg, 1)
     pg.execute("ALTER TABLE app.item ALTER id TYPE bigint")
     emit(pg, 1, first=2)
-    wait_until(lambda: pg.execute("SELECT outbox.retry('audit')") and handlers.calls(pg) == 2, interval=0.3)
+    wait_until(lambda: pg.execute("SELECT outbox.retry_now('relay', 'audit')") and handlers.calls(pg) == 2, interval=0.3)
 
 
 def test_a_shutdown_cancels_the_handler_and_uses_no_attempt(pg):
@@ -174,12 +174,9 @@ def test_a_shutdown_cancels_the_handler_and_uses_no_attempt(pg):
     assert_exact(pg, 1)
 
 
-def test_a_handler_needs_the_update_and_a_user_without_a_broker_is_told_about_default(make_server):
+def test_a_user_without_a_broker_is_told_about_default(make_server):
     pg = make_server().start()
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.0';" + handlers.SCHEMA)
-    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
-        create_relay(pg)
-    pg.execute("ALTER EXTENSION outbox_relay UPDATE")
+    pg.execute("CREATE EXTENSION outbox_relay;" + handlers.SCHEMA)
     pg.execute("SELECT outbox.alter_relay('default', '{}')")
     output = pg.psql("-c", """SELECT outbox.create_relay('a', '{"handler": "app.on_event"}')""")
     assert "outbox.drop_relay('default')" in output and "will run as a superuser" in output

@@ -30,9 +30,9 @@ def test_every_body_gives_the_same_envelope_and_keeps_a_custom_ordering_key(stag
         alter(stage, json.dumps({"body": body}))
         pg.execute("SELECT outbox.emit('t', %s, 'thing', id, %s, 'w', 'p', 'i', who, '2')"
                    " FROM (VALUES ('first', 'USER'), ('second', 'USER'), ('third', 'SYSTEM.X')) AS v (id, who)", (payload, body))
-        pg.execute("CALL outbox.drain('default')")
+        pg.execute("CALL outbox.drain_destination('relay', 'default')")
     wait_inbox(pg, "(parked, filtered, handled) = (10, 5, 0)")
-    pg.execute("DELETE FROM app.trap; SELECT outbox.redrive_inbox('in')")
+    pg.execute("DELETE FROM app.trap; SELECT outbox.retry_now('inbox', 'in')")
     wait_calls(pg, 10)
     assert pg.value("SELECT count(*) FROM app.handled, outbox.event AS e WHERE event @> (to_jsonb(e) - %s::text[])",
                     (["id", "xid", "slice", "ordering_key", "headers", "created_at"],)) == 10
@@ -69,25 +69,25 @@ def test_bad_messages_become_dead_letters_and_nothing_is_lost(stage, pg, publish
     assert [body for body, _ in dead[:6]] == malformed
     assert "2000000 bytes exceeds" in dead[6][1] and "no ID" in dead[7][1]
     wait_until(lambda: stage.broker.depth("in.dlq") == 1)
-    pg.execute("""SELECT outbox.alter_inbox('in', '{"id_path": "uuid"}'), outbox.redrive_inbox('in')""")
+    pg.execute("""SELECT outbox.alter_inbox('in', '{"id_path": "uuid"}'), outbox.resend('inbox', 'in')""")
     assert_exact(pg, 2)
     with pytest.raises(psycopg.errors.ObjectInUse):
         pg.execute("SELECT outbox.drop_inbox('in')")
-    assert pg.value("SELECT outbox.discard_inbox('in')") == 7
+    assert pg.value("SELECT outbox.discard_dead('inbox', 'in', older_than => '0')") == 7
     pg.execute("SELECT outbox.drop_inbox('in')")
     wait_until(lambda: not pg.pids("outbox_relay inbox"))
     assert stage.broker.depth("in") == 0
     stage.broker.delete(queues=["in", "in.dlq"], exchanges=["in.dlx"])
 
 
-def test_a_poison_message_delays_only_its_key_and_can_be_redriven(stage, pg, note):
+def test_a_poison_message_delays_only_its_key_and_can_be_resent(stage, pg, note):
     trap(pg, 7, "SELECT 1 / (($1 #> '{payload,n}')::int - 50)")
     create_inbox(pg, stage.queue, max_attempts=2, on_dead="block")
     emit(pg, 100, 100)
     wait_inbox(pg, "(received, parked, dead) = (10000, 50, 1)", 120)
     assert_exact(pg, 9949)
     note(f"handled, parked, dead: {pg.execute('SELECT handled, parked, dead FROM outbox.inbox_stats()')}")
-    pg.execute("DELETE FROM app.trap; SELECT outbox.redrive_inbox('in')")
+    pg.execute("DELETE FROM app.trap; SELECT outbox.resend('inbox', 'in')")
     assert_exact(pg, 10_000)
 
 
@@ -138,7 +138,7 @@ def test_a_restored_inbox_is_paused_and_remembers_its_ids(stage, pg, publish):
     for n in 1, 2:
         publish({"n": n}, message_id=str(n))
     wait_until(lambda: 'inbox "in" is paused because it was restored' in pg.log_text())
-    pg.execute("SELECT outbox.create_relay('new'), outbox.resume_inbox('in')")
+    pg.execute("SELECT outbox.create_relay('new'), outbox.resume_destination('inbox', 'in')")
     assert pg.execute("SELECT 1 FROM outbox.relay, outbox.inbox WHERE relay_id = inbox_id") == []
     assert_exact(pg, 2)
 

@@ -45,7 +45,7 @@ def test_an_id_in_a_header_is_found_and_a_handler_can_get_the_headers(stage, pg,
         publish({}, headers=each)
     create_inbox(pg, stage.queue, include_headers=True)
     wait_inbox(pg, "(handled, dead) = (2, 1)", 10)
-    pg.execute("""SELECT outbox.alter_inbox('in', '{"id_header": "ID"}'), outbox.redrive_inbox('in')""")
+    pg.execute("""SELECT outbox.alter_inbox('in', '{"id_header": "ID"}'), outbox.resend('inbox', 'in')""")
     wait_inbox(pg, "(handled, dead) = (3, 0)", 10)
     assert handled(pg, "event_id") == ["a", "b", "c"]
     assert handled(pg, "headers") == [{"X-Message-Id": "a", "retry": "true", "n": "7"}, *headers[1:]]

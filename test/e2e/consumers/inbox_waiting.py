@@ -52,7 +52,7 @@ def test_an_inbox_at_max_parked_leaves_messages_in_the_queue(stage, pg, impatien
     parked, waiting = pg.value("SELECT parked FROM outbox.inbox_stats()"), stage.broker.depth(QUEUE)
     note(f"after {timeouts} consumer timeouts: {parked} parked and {waiting} in the queue, of 10")
     assert parked <= 4 and parked + waiting == 10
-    pg.execute("DELETE FROM app.trap; SELECT outbox.redrive_inbox('in')")
+    pg.execute("DELETE FROM app.trap; SELECT outbox.retry_now('inbox', 'in')")
     assert_exact(pg, 10)
 
 
@@ -70,7 +70,7 @@ def test_an_inbox_that_stops_consuming_right_after_acknowledging_keeps_the_order
         wait_inbox(pg, "state = 'holding'")
         wait_until(lambda: pg.value("SELECT parked FROM outbox.inbox_stats()") + stage.broker.depth(QUEUE) == 1000)
         proxy.pause = 0
-        pg.execute("DELETE FROM app.trap; SELECT outbox.redrive_inbox('in')")
+        pg.execute("DELETE FROM app.trap; SELECT outbox.retry_now('inbox', 'in')")
         assert_exact(pg, 1000)
 
 
@@ -134,8 +134,9 @@ def test_an_inbox_that_waits_for_a_standby_does_not_subscribe_again(stage, pg, i
 
 INTERRUPTIONS = {
     "alter": lambda pg, turn: pg.execute("SELECT outbox.alter_inbox('in', %s)", (f'{{"max_attempts": {30 + turn}}}',)),
-    "pause": lambda pg, turn: (pg.execute("SELECT outbox.pause_inbox('in')"), wait_until(lambda: not pg.pids("outbox_relay inbox")),
-                               pg.execute("SELECT outbox.resume_inbox('in')")),
+    "pause": lambda pg, turn: (pg.execute("SELECT outbox.pause_destination('inbox', 'in')"),
+                               wait_until(lambda: not pg.pids("outbox_relay inbox")),
+                               pg.execute("SELECT outbox.resume_destination('inbox', 'in')")),
     "restart": lambda pg, turn: pg.restart(),
 }
 

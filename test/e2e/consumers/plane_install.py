@@ -26,7 +26,7 @@ def test_the_superuser_plane_installs_it_and_nothing_piles_up(pg, receiver):
         session.execute("ALTER ROLE postgres NOLOGIN")
         plane_guide.follow(pg, "2. Install")
         session.execute(INSERT)
-        session.execute("CALL outbox.drain('default')")
+        session.execute("CALL outbox.drain_destination('relay', 'default')")
         assert session.execute("SELECT count(*) FROM outbox.parked").fetchone() == (0,)
         assert receiver.wait(1)[0].json["action"] == "created"
         wait_until(lambda: " ok " in plane_guide.follow(pg, "Check it"))

@@ -41,7 +41,7 @@ def verifier(secret):
 
 
 def settled(pg, receiver):
-    pg.execute("CALL outbox.drain('outbox.webhooks')")
+    pg.execute("CALL outbox.drain_destination('relay', 'outbox.webhooks')")
     wait_until(lambda: pg.value("SELECT sum(backlog) = 0 OR sum(failed) > 0 FROM outbox.webhooks"))
     assert pg.execute("SELECT error, response FROM outbox.webhook_attempts WHERE error IS NOT NULL") == []
     requests, receiver.requests = receiver.requests, []

@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing, suppress
 import psycopg
 import pytest
 
-from harness import handlers, jobs, processes, releases
+from harness import handlers, jobs, processes
 from harness.clients import alter_relay, assert_counted_once, client, create_relay, wait_lanes
 from harness.waiting import wait_blocked, wait_until
 
@@ -48,7 +48,7 @@ def test_lanes_take_turns(pg, connect):
     one = connect()
     for _ in range(8):      # a lane misses its turn while the keeper looks at it
         one.receive(5)
-        one.ack()
+        one.ack_all()
     assert pg.execute("SELECT confirmed > 0 FROM outbox.stats()") == [(True,)] * 4
 
 
@@ -81,7 +81,7 @@ def test_a_due_retry_ends_a_wait_and_other_keys_go_on(pg, connect):
     handlers.emit(pg, 2, 2)
     one = connect()
     one.receive()
-    one.nack(error="secret")
+    one.fail(error="secret")
     assert by_key(one.take(4)) == {"1": [1, 2], "2": [1, 2]}
     assert pg.execute("SELECT confirmed, refused, parked FROM outbox.stats()") == [(4, 1, 0)]
     with pg.session() as session:
@@ -94,7 +94,7 @@ def fail_uncommitted(one):
     """Rejects events until none is due, and returns their keys."""
     keys = []
     while batch := one.receive(wait="0"):
-        one.session.execute("SELECT outbox.nack('c', %s, 'down')", (one.rows[0][2],))
+        one.session.execute("SELECT outbox.ack_events('c', NULL, %s, 'down')", (one.rows[0][2],))
         keys.append(int(batch[0][0]))
     return keys
 
@@ -116,7 +116,7 @@ def test_a_probe_ends_a_wait_and_uses_no_attempt_and_retry_now_ends_a_backoff(pg
     fail_uncommitted(one)
     one.session.commit()
     assert len(one.receive(wait=f"{WAKE_UP} s")) == 1
-    one.nack()
+    one.fail()
     assert pg.value("SELECT max(attempts) FROM outbox.parked") == 1
     pg.execute("SELECT outbox.retry_now('relay', 'c')")
     assert len(one.receive(wait="0")) == 30
@@ -128,7 +128,7 @@ def test_probes_park_at_most_half_of_max_parked_and_keep_each_key_in_order(pg, c
     one = connect()
     for _ in range(30):
         one.receive()
-        one.nack()
+        one.fail()
     assert 0 < pg.value("SELECT count(*) FROM outbox.parked WHERE attempts = 0") < 50
     assert by_key(one.take(400)) == {str(key): [1, 2] for key in range(1, 201)}
     assert_counted_once(pg)
@@ -159,7 +159,7 @@ def test_own_events_come_after_the_commit_although_a_later_transaction_has_ended
     one.session.execute("""SELECT outbox.emit('t', '{"n": 1}', 'thing', 'own')""")
     handlers.emit(pg, 1)
     assert one.receive() == [("1", 1)]
-    one.ack()
+    one.ack_all()
     assert one.receive() == [("own", 1)]
 
 
@@ -171,14 +171,14 @@ def test_a_batch_has_at_most_batch_bytes(pg, connect):
     one, batches = connect(), []
     for _ in range(4):
         batches.append([n for _, n in one.receive()])
-        one.ack()
+        one.ack_all()
     assert batches == [[1, 2], [3], [4], [5]]
 
 
 def fail_first_event(one):
     """The rest of its key then waits."""
     one.receive()
-    one.nack()
+    one.fail()
     assert one.finds_nothing()
     one.session.rollback()
     return one
@@ -213,7 +213,7 @@ def test_a_search_for_retries_does_not_read_the_events_that_wait(pg, connect):
     handlers.emit(pg, 20)
     for _ in range(4):      # each lane counts its parked events once
         one.receive(1)
-        one.nack()
+        one.fail()
     assert parked_rows_read_by(one) < 100
 
 
@@ -224,9 +224,9 @@ def test_a_retry_does_not_read_all_events_that_are_due(pg, connect, statistics):
     handlers.emit(pg, 1)
     one = connect()
     one.receive()
-    one.nack()
+    one.fail()
     one.receive()      # makes the plans while the table is small
-    one.nack()
+    one.fail()
     pg.execute("INSERT INTO outbox.parked SELECT copy.* FROM outbox.parked AS p, generate_series(1, 5000) AS i,"
                " jsonb_populate_record(p, jsonb_build_object('id', i, 'key_hash', i, 'next_attempt_at', now())) AS copy")
     pg.execute(statistics)
@@ -242,7 +242,7 @@ def test_decisions_on_dead_events_let_their_keys_go_on_in_order(pg, connect):
     for _ in range(3):
         one.receive()
         dead.append(one.rows[0][2])
-        one.nack()
+        one.fail()
     assert dead[2] == keyless and one.finds_nothing()
     one.session.rollback()
     pg.execute("SELECT outbox.discard_dead('relay', 'c', %s)", (str(dead[0]),))
@@ -268,8 +268,8 @@ def test_an_operator_who_waits_for_a_slow_client_does_not_stop_the_other_lanes(p
     with ThreadPoolExecutor(1) as pool, closing(slow.session):
         decision = start_blocked(pg, pool, "SELECT outbox.retry_now('relay', 'c')")
         assert other.receive()
-        other.ack()
-        slow.ack()
+        other.ack_all()
+        slow.ack_all()
         decision.result(30)
 
 
@@ -280,7 +280,7 @@ def test_dropping_the_extension_waits_for_a_batch(pg, connect):
     one.receive()
     with ThreadPoolExecutor(1) as pool, closing(one.session):
         drop = start_blocked(pg, pool, "DROP EXTENSION outbox_relay")
-        one.ack()
+        one.ack_all()
         drop.result(30)
 
 
@@ -290,7 +290,7 @@ def test_a_transaction_keeps_only_the_payloads_of_its_last_batches(pg, connect):
     one = connect()
     for _ in range(40):
         assert one.receive(10)
-        one.session.execute("SELECT outbox.ack('c')")
+        one.session.execute("SELECT outbox.ack_events('c', %s)", ([event_id for _, _, event_id in one.rows],))
     assert processes.anonymous_memory(one.pid) < 20 << 20
 
 
@@ -340,7 +340,7 @@ def test_an_event_that_ends_every_client_fails_alone(pg, connect):
             one, deaths = connect(), deaths + 1
         else:
             handled += batch
-            one.ack()
+            one.ack_all()
     assert pg.execute("SELECT entity_id, last_error ~ 'disconnected 3 times' FROM outbox.parked") == [("17", True)]
     assert deaths <= 6 + 3
 
@@ -422,7 +422,7 @@ def test_a_join_gets_no_event_whose_row_it_cannot_see_yet(pg, connect):
     result = one.start_waiting(pg, clause=join)
     pg.execute("""INSERT INTO t VALUES ('1'); SELECT outbox.emit('t', '{"n": 1}', 'thing', '1')""")
     assert result.result(WAKE_UP) == []
-    one.ack()
+    one.ack_all()
     assert one.receive(clause=join) == [("1", 1)]
 
 
@@ -445,7 +445,7 @@ def test_a_stuck_client_loses_its_session(pg, connect, how):
     pg.set(outbox_relay__claim_timeout="1s") if how == "claim_timeout" else pg.execute("SELECT outbox.reclaim('0')")
     assert other.take(1) == [("1", 1)]
     with pytest.raises(psycopg.OperationalError):
-        stuck.ack()
+        stuck.ack_all()
     assert f"terminating process {stuck.pid}" in pg.log_text()
 
 
@@ -469,7 +469,7 @@ def test_a_change_of_lanes_keeps_each_key_in_order(pg, connect):
         handlers.emit(pg, 20, 10, first=1 + 20 * step)
         taken += one.receive(30)
         alter_relay(pg, lanes=lanes)
-        one.ack()
+        one.ack_all()
         handlers.emit(pg, 20, 10, first=11 + 20 * step)
         taken += one.take(400 * (step + 1) - len(taken))
         wait_lanes(pg, f"count(*) = {lanes}")
@@ -498,7 +498,7 @@ def test_start_backfill_and_replay_work_as_for_a_handler(pg, connect):
     one = connect()
     assert one.receive() == [("1", 1)]      # the copy has the same event_id, so it is in another batch
     original = one.rows
-    one.ack()
+    one.ack_all()
     assert one.take(1) and one.rows == original
     job = jobs.backfill(pg, "t", relay="c")
     assert one.take(1) == [("7", None)]
@@ -517,19 +517,11 @@ def test_slices_are_truncated_while_some_client_always_has_a_batch_or_waits(pg, 
         handlers.emit(pg, 20)
         clients.reverse()
         if clients[0].rows:
-            clients[0].ack()
+            clients[0].ack_all()
         clients[0].receive(1000, "0")
         return pg.value("SELECT count(*) FROM outbox.slice WHERE truncated_until IS NOT NULL") >= 4
 
     wait_until(step, 60, "four slices are truncated")
-
-
-def test_an_older_catalog_refuses_the_option(pg):
-    pg.execute("DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '1.3'")
-    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="consumer"):
-        create_relay(pg)
-    releases.update(pg)
-    create_relay(pg)
 
 
 def test_a_restored_relay_is_paused_and_keeps_its_parked_events(pg, connect):
@@ -537,7 +529,7 @@ def test_a_restored_relay_is_paused_and_keeps_its_parked_events(pg, connect):
     handlers.emit(pg, 1)
     one = connect()
     one.receive()
-    one.nack()
+    one.fail()
     dump = pg.directory / "dump.sql"
     pg.run_client("pg_dump", "-f", dump)
     pg.execute("CREATE DATABASE copy")
@@ -562,7 +554,7 @@ def test_events_wait_for_the_synchronous_standby_which_then_continues_at_the_las
         standby.start_standby(pg)
         one.session.execute("SET synchronous_commit = on")
         assert one.receive(1) == [("1", 1)]
-        one.ack()
+        one.ack_all()
     with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
         standby.execute("SELECT FROM outbox.receive('c')")
     pg.crash()

@@ -25,7 +25,7 @@ RECEIVE = "SELECT e.event_id FROM outbox.receive('c', wait => '1 s') AS e"
 JOIN = f"{RECEIVE} JOIN orders AS o ON o.id = e.entity_id::int"
 FORMS = {"plain": (RECEIVE, "all"), "join": (JOIN, "all"), "LIMIT": (f"{RECEIVE} LIMIT 5", "all"),
          "cursor": (RECEIVE, "cursor"), "row limit": (RECEIVE, "row limit")}
-NAMED, WHOLE = "SELECT outbox.ack_events('c', handle($1))", "SELECT handle($1), outbox.ack('c')"
+ACKNOWLEDGE = "SELECT outbox.ack_events('c', handle($1))"
 ORDERS, VERSIONS = 250, 4
 
 
@@ -73,7 +73,7 @@ def versions(pg):
 
 @pytest.mark.parametrize("form", FORMS)
 def test_named_events_are_handled_once_and_in_order(pg, client, form):
-    with client(*FORMS[form], NAMED):
+    with client(*FORMS[form], ACKNOWLEDGE):
         write_orders(pg)
         wait_lanes(pg, f"confirmed = {ORDERS * VERSIONS}")
     assert versions(pg) == {key: [*range(1, VERSIONS + 1)] for key in range(1, ORDERS + 1)}
@@ -82,22 +82,9 @@ def test_named_events_are_handled_once_and_in_order(pg, client, form):
 
 @pytest.mark.parametrize("query", [JOIN, f"{RECEIVE} WHERE mod(entity_id::int, 10) > 0"], ids=["deleted row", "WHERE"])
 def test_events_that_are_always_hidden_are_parked_and_reported(pg, client, query):
-    with client(query, "all", NAMED):
+    with client(query, "all", ACKNOWLEDGE):
         write_orders(pg, "DELETE FROM orders WHERE mod(id, 10) = 0")
         wait_lanes(pg, "confirmed = 900 AND parked = 125 AND backlog = 0")
     assert versions(pg) == {key: [*range(1, VERSIONS + 1)] for key in range(1, ORDERS + 1) if key % 10}
     assert "left it out" in pg.value("SELECT reasons::text FROM outbox.health('0')")
     assert "keeps leaving out" in pg.log_text()
-
-
-@pytest.mark.parametrize("form", FORMS)
-def test_acknowledging_the_whole_batch_warns_if_the_server_can_tell(pg, client, note, driver, form):
-    # A join with an empty table would not call receive(), and ack() would fail.
-    pg.execute("SET LOCAL session_replication_role = replica; INSERT INTO orders VALUES (0, 0)")
-    with client(*FORMS[form], WHOLE):
-        write_orders(pg)
-        wait_lanes(pg, f"confirmed = {ORDERS * VERSIONS}")
-    has_warned = "outbox.ack() may acknowledge" in pg.log_text()
-    note(f"{driver}, {form}: {pg.value('SELECT count(*) FROM handled')} handled, {'warned' if has_warned else 'quiet'}")
-    # psycopg's fetchmany() drops rows that it has already fetched.
-    assert has_warned == (form != "plain" and (driver, form) != ("psycopg", "row limit"))

@@ -73,12 +73,12 @@ def test_no_request_is_sent_with_a_field_that_was_not_kept_and_no_delete_with_an
                "delete": ({"requests": {"t": "PUT /x"}}, "DELETE /x?of={workspace_id}")}
     for name, (options, _) in changes.items():
         create_webhook(pg, receiver, name, **options)
-    pg.execute("SELECT outbox.pause_webhook(name) FROM outbox.webhooks")
+    pg.execute("SELECT outbox.pause_destination('webhook', name) FROM outbox.webhooks")
     emit_one(pg, "t", "7", tenant="acme")
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_delivery") == len(changes))
     for name, (_, request) in changes.items():
         alter_webhook(pg, name, requests={"t": request})
-    pg.execute("SELECT outbox.resume_webhook(name) FROM outbox.webhooks")
+    pg.execute("SELECT outbox.resume_destination('webhook', name) FROM outbox.webhooks")
     wait_until(lambda: pg.value("SELECT sum(backlog) = 0 FROM outbox.webhooks"))
     assert sorted(request.path for request in receiver.requests) == ["/kept/one%20key", "/optional/x?of=", "/type/t"]
     assert pg.execute("SELECT name, error ~ 'not kept' FROM outbox.dead_letters ORDER BY 1") == [

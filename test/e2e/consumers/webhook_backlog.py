@@ -5,7 +5,7 @@ from statistics import quantiles
 
 import pytest
 
-from harness import releases, roles, sources
+from harness import roles, sources
 from harness.handlers import emit
 from harness.memory import PeakMemory
 from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
@@ -120,49 +120,6 @@ def test_near_max_retained_health_warns_and_a_pull_waits(pg, receiver, make_serv
     assert "has deferred events" in roles.warnings(pg, "postgres", "SELECT outbox.pause_destination('webhook', 'a')")[0]
 
 
-@pytest.mark.parametrize("version", ["1.1", "1.2"])
-def test_deliveries_of_an_older_catalog_arrive_before_and_after_the_update(make_server, receiver, version):
-    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
-    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")
-    receiver.answer = lambda request: 400
-    for name in "before", "after":
-        create_webhook(pg, receiver, name, retry_schedule=[1], max_backlog=5)
-    emit(pg, 1)
-    wait_until(lambda: pg.value("SELECT sum(dead) FROM outbox.webhooks") == 2)
-    pg.execute("SELECT outbox.pause_webhook(name) FROM outbox.webhook")
-    emit(pg, 1, 5, first=2)
-    wait_until(lambda: pg.value("SELECT sum(backlog) FROM outbox.webhooks") == 10)
-    receiver.answer = lambda request: 200
-    pg.execute("SELECT outbox.redrive_webhook('before'), outbox.resume_webhook('before')")
-    assert first_arrivals(receiver.wait(6, "/before")) == in_order(1, 6)
-
-    releases.update(pg)
-    emit(pg, 1, 5, first=7)
-    wait_webhook(pg, "after", "(backlog, deferred, dropped) = (10, 5, 0)")
-    pg.execute("SELECT outbox.resend('webhook', 'after'), outbox.resume_destination('webhook', 'after')")
-    assert first_arrivals(receiver.wait(11, "/after")) == in_order(1, 11)
-
-
-@pytest.mark.parametrize("version", ["1.1", "1.2"])
-def test_an_older_catalog_still_drops_and_traces_say_so_after_the_update(make_server, receiver, version):
-    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
-    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")
-    create_webhook(pg, receiver, "a", max_backlog=1)
-    pg.execute("SELECT outbox.pause_webhook('a')")
-    _, dropped = (pg.value("SELECT outbox.emit('t', '{}')") for _ in range(2))
-    wait_webhook(pg, "a", "(backlog, dropped) = (1, 1)")
-    assert 'webhook "a" drops events' in pg.log_text()
-    pg.execute("SELECT outbox.resume_webhook('a')")
-    wait_webhook(pg, "a", "delivered = 1 AND dropped_at IS NULL")
-
-    releases.update(pg)
-    delivered = pg.value("SELECT outbox.emit('t', '{}')")
-    pg.execute("CALL outbox.drain_destination('webhook', 'a')")
-    trace = "SELECT detail FROM outbox.trace_event(%s) WHERE name = 'a'"
-    assert pg.value(trace, (dropped,)) == "the webhook has dropped events, and this may be one of them"
-    assert pg.value(trace, (delivered,)) is None
-
-
 def test_a_restored_webhook_reports_the_deferred_events_that_the_dump_lacks(pg, receiver):
     create_webhook(pg, receiver, "a", max_backlog=2)
     pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
@@ -226,12 +183,12 @@ def test_a_thousand_endpoints_catch_up_with_one_read_per_event(pg, receiver, not
     for per_endpoint in 30, 120:
         events = 1000 * per_endpoint
         receiver.requests.clear()
-        pg.execute("SELECT outbox.pause_webhook(name) FROM outbox.webhook")
+        pg.execute("SELECT outbox.pause_destination('webhook', name) FROM outbox.webhook")
         pg.execute("SELECT count(outbox.emit('t', '{}', workspace_id => (1 + mod(i, 1000))::text))"
                    "  FROM generate_series(1, %s) AS i", (events,))
         wait_until(lambda: pg.value("SELECT sum(deferred) FROM outbox.webhooks") == events - 10_000, 120)
         before, began = rows_read(), time.monotonic()
-        pg.execute("SELECT outbox.resume_webhook(name) FROM outbox.webhook")
+        pg.execute("SELECT outbox.resume_destination('webhook', name) FROM outbox.webhook")
         wait_until(lambda: pg.value("SELECT sum(backlog) FROM outbox.webhooks") == 0, 600, interval=0.5)
         seconds, read = time.monotonic() - began, rows_read() - before
         note(f"{events} events in {seconds:.1f} s; {read} rows of the log were read")

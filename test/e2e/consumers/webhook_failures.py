@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from harness import jobs, releases
+from harness import jobs
 from harness.certificates import Authority
 from harness.handlers import emit
 from harness.receiver import Handler, Receiver, create_webhook, first_arrivals, hang, in_order, reset, wait_webhook
@@ -46,7 +46,7 @@ def test_retry_after_does_not_keep_a_rejected_event_alive(pg, receiver, status):
     assert times[-1] - times[0] >= 2
 
 
-@pytest.mark.parametrize("change", ["resume_webhook('a')", """alter_webhook('a', '{"retry_schedule": [3600]}')"""],
+@pytest.mark.parametrize("change", ["resume_destination('webhook', 'a')", """alter_webhook('a', '{"retry_schedule": [3600]}')"""],
                          ids=["resume", "longer schedule"])
 def test_a_change_during_an_outage_kills_no_event(pg, receiver, change):
     def fail(request):
@@ -236,13 +236,13 @@ def test_health_reports_a_late_backlog(pg, receiver, options, severity):
     pg.execute("SELECT outbox.emit('t', '{}', workspace_id => 'w')")
     wait_webhook(pg, "a", "backlog = 1")
     assert (problems(pg), problems(pg, "0")) == ({}, {"webhook behind": severity})
-    pg.execute("SELECT outbox.pause_webhook('a')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     assert problems(pg, "0") == {"webhook behind": "degraded"}
 
 
 def test_health_and_trace_report_a_backlog_before_and_when_it_is_full(pg, receiver):
     create_webhook(pg, receiver, "a", max_backlog="1e1")
-    pg.execute("SELECT outbox.pause_webhook('a')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     emit(pg, 6)
     wait_until(lambda: problems(pg) == {"webhook backlog high": "degraded"}, 10)
     emit(pg, 5)
@@ -286,10 +286,9 @@ def test_the_log_of_many_failing_endpoints_is_bounded(pg, receiver):
     assert pg.log_text().count("is failing") == 60
 
 
-@pytest.mark.parametrize("version", ["1.1", releases.CURRENT])
-def test_cancel_job_removes_its_dead_deliveries(make_server, receiver, version):
+def test_cancel_job_removes_its_dead_deliveries(make_server, receiver):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
-    pg.execute(f"""CREATE EXTENSION outbox_relay VERSION '{version}';
+    pg.execute("""CREATE EXTENSION outbox_relay;
                    CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); SELECT outbox.track('t')""")
     receiver.answer = lambda request: 400 if "data" in request.json else 200
     create_webhook(pg, receiver, "a", retry_schedule=[1], body="payload")
@@ -297,9 +296,6 @@ def test_cancel_job_removes_its_dead_deliveries(make_server, receiver, version):
     job = jobs.backfill(pg, "t", webhook="a")
     # A delivery dies only while others succeed.
     wait_until(lambda: pg.value("SELECT dead = 4, outbox.emit('accepted', '{}') FROM outbox.webhooks"), 30, interval=0.2)
-    # As if later events had been queued first, which happens by chance.
-    pg.execute("UPDATE outbox.webhook_delivery SET id = id + 1000 WHERE event_type = 't.snapshot'")
-    pg.execute("ALTER EXTENSION outbox_relay UPDATE")
     pg.execute("SELECT outbox.cancel_job(%s)", (job,))
     wait_webhook(pg, "a", "dead = 1", 20)
     # The last events of the type "accepted" may still be pending.

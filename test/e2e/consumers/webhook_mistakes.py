@@ -32,7 +32,7 @@ def test_a_likely_mistake_gets_one_warning(brokerless, receiver):
         said = roles.warnings(brokerless, "postgres", "SELECT outbox.create_webhook(%s, %s, %s)",
                               (f"w{number}", receiver.url, json.dumps(options)))
         assert [str(expected) in each for each in said] == [True] * bool(expected), (options, said)
-    brokerless.execute("SELECT outbox.pause_webhook('first'); INSERT INTO t VALUES (1)")
+    brokerless.execute("SELECT outbox.pause_destination('webhook', 'first'); INSERT INTO t VALUES (1)")
     wait_webhook(brokerless, "first", "backlog = 1")
     older, replay = roles.warnings(brokerless, "postgres", """
         SELECT outbox.alter_webhook('first', '{"mirror": true, "entities": "t"}');

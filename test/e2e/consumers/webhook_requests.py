@@ -82,7 +82,7 @@ def test_templates_keep_event_text_inside_its_header_also_after_a_restart(pg, re
     wait_webhook(pg, "a", "failed = 1")
     pg.restart()
     receiver.answer = lambda request: 200
-    pg.execute("SELECT outbox.resume_webhook('a')")
+    pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
     for request in receiver.requests[0], receiver.wait(1)[0]:
         assert {name: request.headers.get(name) for name in "literal kind delivery custom empty long injected".split()} == {
             "literal": "{event_type}", "kind": "{a%0D%0AInjected:%201} %C3%A9%01{delivery_id}", "delivery": str(event_id),
@@ -91,10 +91,10 @@ def test_templates_keep_event_text_inside_its_header_also_after_a_restart(pg, re
 
 def test_a_queued_header_gives_way_to_the_option_that_sets_it_now(pg, receiver):
     create_webhook(pg, receiver, "a", header_templates={"A": "{event_type}", "B": "{event_type}"})
-    pg.execute("SELECT outbox.pause_webhook('a'), outbox.emit('t', '{}')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a'), outbox.emit('t', '{}')")
     wait_webhook(pg, "a", "backlog = 1")
     alter_webhook(pg, "a", header_templates={"B": "changed"}, headers={"A": "literal"})
-    pg.execute("SELECT outbox.resume_webhook('a')")
+    pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
     assert [receiver.wait(1)[0].headers[name] for name in "ab"] == ["literal", "t"]
 
 

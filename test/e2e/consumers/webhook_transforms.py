@@ -8,7 +8,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from harness import handlers, releases, transforms
+from harness import handlers, transforms
 from harness.handlers import emit
 from harness.receiver import create_webhook, verified, wait_webhook
 from harness.transforms import PARTS, SHAPE, by_key, in_parts, shaped
@@ -30,11 +30,11 @@ def bodies(requests):
 def test_a_set_makes_one_request_per_row_in_order(pg, receiver, paused):
     secret = create_webhook(pg, receiver, "a", header_templates={"Delivery": "{delivery_id}"}, **PARTS)
     if paused:
-        pg.execute("SELECT outbox.pause_webhook('a')")
+        pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     emit(pg, 4, 100)
     if paused:
         wait_webhook(pg, "a", "backlog = 400")
-        pg.execute("SELECT outbox.resume_webhook('a')")
+        pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
     wait_webhook(pg, "a", "(delivered, filtered, backlog, failed) = (800, 80, 0, 0)")
     requests = receiver.requests
     assert by_key(bodies(requests), "n", "part") == in_parts(range(1, 5), 100) and all(verified(secret, requests))
@@ -48,10 +48,10 @@ def test_a_set_makes_one_request_per_row_in_order(pg, receiver, paused):
 
 def test_removing_the_transform_warns_of_the_envelopes_that_wait(pg, receiver):
     create_webhook(pg, receiver, "a", **SHAPE)
-    pg.execute("SELECT outbox.pause_webhook('a')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     emit(pg, 1, 5)
     wait_webhook(pg, "a", "backlog = 5")
-    pg.execute("""SELECT outbox.alter_webhook('a', '{"transform": null}'), outbox.resume_webhook('a')""")
+    pg.execute("""SELECT outbox.alter_webhook('a', '{"transform": null}'), outbox.resume_destination('webhook', 'a')""")
     assert "5 waiting events will be sent as envelopes" in pg.log_text()
     assert [request.json["payload"]["n"] for request in receiver.wait(5)] == [1, 2, 3, 4, 5]
 
@@ -73,7 +73,7 @@ def test_a_rejected_part_keeps_its_bytes_and_dies_alone(pg, receiver):
         assert pg.value("SELECT state FROM outbox.trace(%s)", (request.headers["webhook-id"],)) == "dead"
     assert len(receiver.requests) == 4 and len({request.body for request in receiver.requests}) == 3
     receiver.answer = lambda request: 200
-    pg.execute("SELECT outbox.redrive_webhook('a')")
+    pg.execute("SELECT outbox.resend('webhook', 'a')")
     assert [body["part"] for body in bodies(receiver.wait(3))] == [1, 3, 2]
     assert len({request.headers["webhook-id"] for request in receiver.requests}) == 3
 
@@ -88,7 +88,7 @@ def test_an_error_delays_only_the_rest_of_its_key_and_monitoring_does_not_quote_
     assert pg.value("SELECT last_error FROM outbox.webhooks") == "transform failed (SQLSTATE 22P02)"
     assert "private3" in pg.value("SELECT max(response) FROM outbox.webhook_attempts") and "private3" in pg.log_text()
     assert "private" not in pg.psql("-c", "SET ROLE pg_monitor; TABLE outbox.webhooks; SELECT outbox.stats(), outbox.problems()")
-    pg.execute("DELETE FROM app.trap; SELECT outbox.resume_webhook('a')")
+    pg.execute("DELETE FROM app.trap; SELECT outbox.resume_destination('webhook', 'a')")
     wait_webhook(pg, "a", "(backlog, state) = (0, 'active')")
     assert by_key(bodies(receiver.requests), "n", "part") == in_parts([1, 2, 3], 12)
 
@@ -106,7 +106,7 @@ def test_a_missing_function_and_oversized_results_fail_only_their_endpoints(pg, 
     for name, error in ("gone", "does not exist"), ("many", "more than 1000 rows"), ("huge", "larger than"):
         wait_webhook(pg, name, "(state, backlog, failed) = ('failing', 4, 1)")
         assert error in pg.value("SELECT response FROM outbox.webhook_attempts WHERE name = %s", (name,))
-    pg.execute("CREATE FUNCTION gone(jsonb, text) RETURNS text RETURN NULL; SELECT outbox.resume_webhook('gone')")
+    pg.execute("CREATE FUNCTION gone(jsonb, text) RETURNS text RETURN NULL; SELECT outbox.resume_destination('webhook', 'gone')")
     wait_webhook(pg, "gone", "(state, backlog, filtered) = ('active', 0, 4)")
 
 
@@ -119,7 +119,7 @@ def test_a_hanging_transform_backs_off_while_the_others_deliver(pg, receiver):
     wait_until(lambda: len(receiver.accepted("/shaped")) == len(receiver.accepted("/plain")) == 400)
     wait_webhook(pg, "slow", "(backlog, last_error) = (400, 'transform failed (SQLSTATE 57014)') AND failed < 50")
     pg.execute("""DELETE FROM app.trap; SELECT outbox.alter_webhook('slow', '{"transform_timeout": "5s"}'),
-                  outbox.resume_webhook('slow')""")
+                  outbox.resume_destination('webhook', 'slow')""")
     assert by_key(bodies(receiver.wait(400, "/slow")), "n") == shaped(range(1, 201), 2)
 
 
@@ -151,24 +151,6 @@ def test_the_role_is_the_callers_also_inside_a_security_definer_function(pg, rec
         with pg.connect() as session, pytest.raises(psycopg.errors.InsufficientPrivilege, match="transform"):
             session.execute(statement)
     assert pg.value("""SELECT outbox.alter_webhook('a', '{"transform": null}')""") == {}
-
-
-def test_the_catalog_of_1_1_refuses_the_new_options_and_its_update_trusts_no_stored_role(make_server, receiver):
-    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.1';" + transforms.SCHEMA)
-    for options in SHAPE, {"secret": "s"}, {"signature_header": "S"}, {"header_templates": {"A": "b"}}, {"log_requests": True}:
-        with pytest.raises(psycopg.Error, match="ALTER EXTENSION"):
-            create_webhook(pg, receiver, "a", **options)
-    with pytest.raises(psycopg.Error, match="ALTER EXTENSION"):
-        pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps(SHAPE),))
-    create_webhook(pg, receiver, "a")
-    pg.execute("SELECT outbox.create_relay('r')")
-    pg.execute("UPDATE outbox.webhook SET options = %s", (json.dumps(SHAPE),))
-    pg.execute("UPDATE outbox.relay SET options = %s WHERE name = 'r'", (json.dumps(SHAPE),))
-    releases.update(pg)
-    assert pg.execute("SELECT options FROM outbox.webhook UNION SELECT options FROM outbox.relay WHERE name = 'r'") == [({},)]
-    emit(pg, 1)
-    assert receiver.wait(1)[0].json["payload"] == {"n": 1}
 
 
 def test_a_transform_can_return_a_value_that_is_stored_out_of_line(pg, receiver):

@@ -45,18 +45,18 @@ def test_an_endpoint_gets_only_its_tenants_events_and_its_own_pings(pg, receiver
     pg.execute(handlers.SCHEMA)
     handlers.create_relay(pg)
     create_webhook(pg, receiver, "all", event_types="!skip")
-    pg.execute("SELECT outbox.pause('outbox.webhooks'), outbox.emit('skip', '0', workspace_id => '1')")
+    pg.execute("SELECT outbox.pause_destination('relay', 'outbox.webhooks'), outbox.emit('skip', '0', workspace_id => '1')")
     create_webhook(pg, receiver, "w", workspace_id=1)
     create_webhook(pg, receiver, "p", project_id="1")
     create_webhook(pg, receiver, "wp", workspace_id="1", project_id="2", event_types="t")
     pg.execute("SELECT outbox.emit('t', to_jsonb(concat(w, '/', p)), workspace_id => w, project_id => p)"
                " FROM unnest('{1,1,2,11,NULL}'::text[], '{1,2,1,2,NULL}'::text[]) AS t (w, p)")
-    ping = pg.value("SELECT outbox.ping_webhook('wp'), outbox.resume('outbox.webhooks')")
+    ping = pg.value("SELECT outbox.ping_webhook('wp'), outbox.resume_destination('relay', 'outbox.webhooks')")
     receiver.wait(11)
     assert {name: sorted(str(r.json["payload"]) for r in receiver.accepted(f"/{name}")) for name in ("w", "p", "wp")} == {
         "w": ["1/1", "1/2"], "p": ["1/1", "2/1"], "wp": ["1/2", "{'name': 'wp'}"]}
     assert wait_until(lambda: pg.execute("SELECT status FROM outbox.webhook_attempts WHERE message_id = %s", (ping,))) == [(200,)]
-    pg.execute("CALL outbox.drain('audit')")
+    pg.execute("CALL outbox.drain_destination('relay', 'audit')")
     assert handlers.calls(pg) == 6
 
 
@@ -89,7 +89,7 @@ def test_gone_or_lasting_failure_disables_the_endpoint_and_loses_nothing(pg, rec
     assert receiver.wait(1)[0].json["payload"] == {"name": "a", "error": f"HTTP status {status}"}
     wait_webhook(pg, "a", "(state, backlog) = ('disabled', 15)")
     receiver.answer = lambda request: 200
-    pg.execute("SELECT outbox.resume_webhook('a')")
+    pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
     assert first_arrivals(receiver.wait(15, "/a")) == in_order(3, 5)
 
 
@@ -100,7 +100,7 @@ def test_a_rejected_event_delays_only_its_key_and_can_be_redriven(pg, receiver):
     emit(pg, 5, 10)
     wait_webhook(pg, "a", "(delivered, dead, backlog) = (49, 1, 0)")
     receiver.answer = lambda request: 200
-    assert pg.value("SELECT outbox.redrive_webhook('a')") == 1
+    assert pg.value("SELECT outbox.resend('webhook', 'a')") == 1
     assert first_arrivals(receiver.wait(50)) == in_order(5, 10) | {"1": [*range(2, 11), 1]}
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_delivery") == 0)
 
@@ -120,7 +120,7 @@ def test_a_hanging_endpoint_holds_back_neither_others_nor_the_log_and_its_backlo
         open_transaction.execute("SELECT outbox.drop_webhook('slow')")
         emit(pg, 100, 30)
         assert first_arrivals(receiver.wait(3000)) == in_order(100, 30)
-        pg.execute("CALL outbox.drain('outbox.webhooks')")
+        pg.execute("CALL outbox.drain_destination('relay', 'outbox.webhooks')")
         wait_webhook(pg, "slow", "(backlog, deferred, dropped, failed) = (3000, 500, 0, 0)")
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_delivery") == 0)
 
@@ -135,7 +135,7 @@ def test_a_private_address_is_refused_when_connecting(pg, receiver):
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhooks WHERE last_error ~ 'webhook_allowed_networks'") == 4)
     assert receiver.requests == []
     pg.set(outbox_relay__webhook_allowed_networks="127.0.0.1")
-    wait_until(lambda: pg.execute("SELECT outbox.resume_webhook('localhost')") and receiver.requests, interval=0.3)
+    wait_until(lambda: pg.execute("SELECT outbox.resume_destination('webhook', 'localhost')") and receiver.requests, interval=0.3)
 
 
 def test_an_allowed_host_name_does_not_allow_its_address_for_others(pg, receiver):
@@ -220,7 +220,7 @@ def test_a_copy_sends_nothing_until_it_is_resumed(pg, receiver, copy):
     pg.execute("SELECT outbox.create_webhook('new', %s), outbox.emit('t', '{}')", (f"{receiver.url}/new",), "copy")
     assert [request.path for request in receiver.wait(1)] == ["/new"]
     assert pg.value("SELECT state FROM outbox.webhooks WHERE name = 'a'", dbname="copy") == "paused"
-    pg.execute("SELECT outbox.resume_webhook('a')", dbname="copy")
+    pg.execute("SELECT outbox.resume_destination('webhook', 'a')", dbname="copy")
     assert verified(secret, receiver.wait(2, "/a")) == [True, True]
 
 

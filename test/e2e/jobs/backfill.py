@@ -28,7 +28,7 @@ def fill(pg, rows):
 
 
 def handled(pg):
-    pg.execute("CALL outbox.drain('audit')")
+    pg.execute("CALL outbox.drain_destination('relay', 'audit')")
     return [data for data, in pg.execute("SELECT event #> '{payload, data}' FROM app.handled ORDER BY place")]
 
 
@@ -75,7 +75,7 @@ def test_a_copy_ends_equal_to_the_table_despite_writes_and_a_crash(stage, note, 
     pg.start()
     with writers(pg, write):
         jobs.wait(pg, job, timeout=600)
-    pg.execute("CALL outbox.drain('default')")
+    pg.execute("CALL outbox.drain_destination('relay', 'default')")
 
     copy, seen, deleted, stale = {}, set(), set(), 0
     total = pg.value("SELECT count(*) FROM outbox.event")
@@ -147,12 +147,12 @@ def test_a_snapshot_waits_for_the_key_of_a_rule_that_reads_tables(make_server, q
 
 def test_a_job_stays_close_to_a_stalled_relay_and_can_be_cancelled(pg):
     fill(pg, 5000)
-    pg.execute("SELECT outbox.pause('audit')")
+    pg.execute("SELECT outbox.pause_destination('relay', 'audit')")
     cancelled, job = (jobs.backfill(pg, "things", relay="audit") for _ in range(2))
     jobs.wait(pg, job, "detail ~ 'catch up' AND done < 400 AND time_left > '0'")
     assert pg.execute(f"SELECT outbox.cancel_job({cancelled}), outbox.cancel_job({cancelled})") == [(True, False)]
     written = jobs.show(pg, cancelled, "emitted")
-    pg.execute("SELECT outbox.resume('audit')")
+    pg.execute("SELECT outbox.resume_destination('relay', 'audit')")
     jobs.wait(pg, job)
     assert len(handled(pg)) == 5000 + written
 
@@ -172,10 +172,10 @@ def test_cancelling_releases_live_events_behind_unroutable_snapshots(stage):
 def test_a_small_webhook_backlog_does_not_overflow_and_the_rate_holds(pg, receiver):
     fill(pg, 300)
     create_webhook(pg, receiver, "a", max_backlog=100)
-    pg.execute("SELECT outbox.pause_webhook('a')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     job = jobs.backfill(pg, "things", webhook="a")
     jobs.wait(pg, job, "detail ~ 'catch up' AND done < 50")
-    pg.execute("SELECT outbox.resume_webhook('a')")
+    pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
     wait_webhook(pg, "a", "(delivered, dropped) = (300, 0)")
     assert handled(pg) == []
     jobs.wait(pg, jobs.backfill(pg, "things", relay="audit", max_rate=150), "state = 'done' AND rate < 170")

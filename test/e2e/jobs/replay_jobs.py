@@ -32,7 +32,7 @@ def test_a_range_is_resent_unchanged_and_verify_adds_up(stage):
             assert (copy.event_id, copy.envelope) == (original.event_id, original.envelope | {"replay": job})
             assert copy.headers.items() >= (original.headers | {"outbox-replay": job}).items()
     jobs.wait(pg, jobs.replay(pg, "default"), "(state, emitted) = ('done', 606)")
-    pg.execute("CALL outbox.drain('default')")
+    pg.execute("CALL outbox.drain_destination('relay', 'default')")
     assert pg.execute("SELECT sum(captured), sum(settled), count(problem) FROM outbox.verify('default')") == [(1513, 1513, 0)]
 
 
@@ -66,13 +66,13 @@ def test_a_replay_keeps_its_range_in_the_log_and_a_truncated_range_is_an_error(b
     pg.execute(handlers.SCHEMA)
     handlers.emit(pg, 10, 100)
     handlers.create_relay(pg)
-    pg.execute("""SELECT outbox.pause('audit'); CREATE TABLE kept (event_id uuid PRIMARY KEY, payload json);
+    pg.execute("""SELECT outbox.pause_destination('relay', 'audit'); CREATE TABLE kept (event_id uuid PRIMARY KEY, payload json);
                   SELECT outbox.archive_to('{"table": "public.kept"}')""")
     job = jobs.replay(pg, "audit", "1 hour ago")
     jobs.wait(pg, job, "done > 0")
     pg.set(outbox_relay__retention="1s")
     wait_until(lambda: pg.value("SELECT 'replay' = ANY (kept_by) FROM outbox.slices WHERE slice = 0"))
-    pg.execute("SELECT outbox.resume('audit')")
+    pg.execute("SELECT outbox.resume_destination('relay', 'audit')")
     handlers.assert_exact(pg, 1000)
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event") == 0)
     assert pg.value("SELECT count(*) FROM kept") == 1000

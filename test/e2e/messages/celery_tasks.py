@@ -33,7 +33,7 @@ def test_a_worker_runs_the_named_task_whatever_the_headers_say(stage):
     worker = CeleryWorker(stage.pg.directory / "celery", stage.broker, TASKS)
     try:
         worker.wait_ready()
-        stage.pg.execute("SELECT outbox.retry('default')")
+        stage.pg.execute("SELECT outbox.retry_now('relay', 'default')")
         worker.wait_calls(1)
         alter(stage, '{"task_keyword": "body"}')
         shipped = stage.pg.value("SELECT outbox.emit('shipped', '[]')::text")

@@ -68,7 +68,7 @@ def test_a_failure_parks_only_the_rest_of_its_key(stage, pg, statement, error):
     assert (key, count) == ("2", 10) and last_error.startswith(f"transform failed: {error}")
     shown = pg.psql("-c", "SET ROLE pg_monitor; SELECT * FROM outbox.stats(); SELECT * FROM outbox.problems()")
     assert "transform failed (SQLSTATE" in shown and error not in shown
-    pg.execute("DELETE FROM app.trap; SELECT outbox.retry('default')")
+    pg.execute("DELETE FROM app.trap; SELECT outbox.retry_now('relay', 'default')")
     wait_until(lambda: not parked(pg))
     assert by_key(bodies + [message.envelope for message in messages(stage)], "n") == shaped([1, 2, 3], 12)
 
@@ -78,7 +78,7 @@ def test_new_events_do_not_overtake_the_retries_of_their_key_when_pipelined(stag
     alter(stage, json.dumps(SHAPE | {"ordering": "pipelined"}))
     emit(pg, 1, 20)
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.parked") == 20)
-    pg.execute("UPDATE app.trap SET statement = 'SELECT pg_sleep(0.025)'; SELECT outbox.retry('default')")
+    pg.execute("UPDATE app.trap SET statement = 'SELECT pg_sleep(0.025)'; SELECT outbox.retry_now('relay', 'default')")
     for n in range(21, 61):
         emit(pg, 1, first=n)
         pg.execute("SELECT pg_sleep(0.02)")

@@ -39,7 +39,8 @@ def test_a_retry_has_the_current_headers_beside_the_transformed_body(stage):
     exported = pg.value("SELECT outbox.export_config()::text")
     alter(stage, '{"header_templates": null}')
     pg.execute("SELECT outbox.apply_config(%s)", (exported,))
-    pg.execute("CREATE OR REPLACE FUNCTION shape(jsonb, text) RETURNS text RETURN 'plain'; SELECT outbox.resume('default')")
+    pg.execute("CREATE OR REPLACE FUNCTION shape(jsonb, text) RETURNS text RETURN 'plain';"
+               " SELECT outbox.resume_destination('relay', 'default')")
     message, = stage.read()[1]
     assert (message.body, message.properties.content_type) == (b"plain", "text/plain")
     assert {name: value for name, value in message.headers.items() if name[0].isupper()} == {

@@ -42,7 +42,7 @@ def test_each_worker_shows_what_it_waits_for(stage):
 @pytest.mark.server(outbox_relay__retention="1s", connected=False)
 def test_so_do_the_archiver_and_who_waits_in_drain(stage):
     stage.write(1)
-    waiting = threading.Thread(target=lambda: stage.pg.psql("-c", "CALL outbox.drain('default', '30 seconds')", check=False))
+    waiting = threading.Thread(target=lambda: stage.pg.psql("-c", "CALL outbox.drain_destination('relay', 'default', '30 seconds')", check=False))
     waiting.start()
     event = shown_name(stage.pg, "OutboxDrain")
     wait_until(lambda: stage.pg.value("SELECT EXISTS (SELECT FROM pg_stat_activity WHERE query LIKE 'CALL outbox.drain%%' AND wait_event = %s)",

@@ -43,7 +43,7 @@ def test_a_paused_relay_is_degraded_however_late_its_events_are(stage):
     stage.pause(reason="a migration")
     stage.write(10)
     wait_for(stage.pg, "degraded", "paused", "a migration", max_delay="0")
-    stage.pg.execute("SELECT outbox.resume('default')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     wait_for(stage.pg, "ok")
 
 
@@ -56,7 +56,7 @@ def test_an_event_is_late_from_its_commit_and_from_the_end_of_a_pause(stage):
     wait_for(stage.pg, "failing", "no broker", max_delay="4 seconds")
     stage.pause()
     wait_for(stage.pg, "degraded", "paused", max_delay="0")
-    stage.pg.execute("SELECT outbox.resume('default')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     wait_for(stage.pg, "degraded", "no broker", max_delay="4 seconds")
     wait_for(stage.pg, "failing", "no broker", max_delay="4 seconds")
 
@@ -70,7 +70,7 @@ def test_parked_events_are_degraded_once_they_wait_too_long_and_so_are_dead_ones
     wait_for(stage.pg, "degraded", "relay default: parked events", "1, the oldest since", max_delay="0")
     stage.pg.set(outbox_relay__max_attempts=1)
     wait_for(stage.pg, "degraded", "relay default: dead events", "basic.nack")
-    stage.pg.execute("SELECT outbox.discard('default')")
+    stage.pg.execute("SELECT outbox.discard_dead('relay', 'default', older_than => '0')")
     wait_for(stage.pg, "ok")
 
 

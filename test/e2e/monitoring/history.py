@@ -111,7 +111,8 @@ def test_many_webhooks_share_a_limited_number_of_samples_and_neither_group_starv
     pg.execute(RECORD)
     assert pg.execute("SELECT count(*), sum(failed) FROM outbox.sample WHERE kind = 'webhook'") == [(101, 1)]
 
-    pg.execute("DELETE FROM outbox.sample; SELECT count(outbox.pause_webhook(name)) FROM outbox.webhook WHERE name <> '7'")
+    pg.execute("DELETE FROM outbox.sample;"
+               " SELECT count(outbox.pause_destination('webhook', name)) FROM outbox.webhook WHERE name <> '7'")
     pg.execute(RECORD)
     assert pg.execute("SELECT count(*), count(*) FILTER (WHERE name = '7') FROM outbox.sample"
                       " JOIN outbox.webhook ON (kind, id) = ('webhook', webhook_id)") == [(101, 1)]

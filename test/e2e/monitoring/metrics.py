@@ -42,7 +42,7 @@ ODD = 'a "b" \\ c\nd'
 
 def test_odd_names_are_escaped_and_problems_named_per_relay(stage):
     stage.pg.execute("SELECT outbox.create_relay(%s)", (ODD,))
-    stage.pg.execute("SELECT outbox.pause(%s)", (ODD,))
+    stage.pg.execute("SELECT outbox.pause_destination('relay', %s)", (ODD,))
     table = '"' + ODD.replace('"', '""') + '"'
     stage.pg.execute(f"CREATE TABLE {table} (id int PRIMARY KEY)")
     stage.pg.execute("SELECT outbox.track(%s::regclass)", (table,))

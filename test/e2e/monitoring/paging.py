@@ -57,7 +57,7 @@ def test_a_consumer_that_rejects_everything_pages(brokerless, keys):
     handlers.emit(brokerless, keys, 2)
     with clients.client(brokerless) as client:
         for _ in range(30):
-            client.nack() if client.receive(wait="50 ms") else client.session.commit()
+            client.fail() if client.receive(wait="50 ms") else client.session.commit()
         assert "it broke" in reason_to_page(brokerless, "held")
 
 

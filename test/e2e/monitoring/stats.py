@@ -69,7 +69,7 @@ def test_reset_stats_lets_the_counts_of_one_relay_or_of_all_begin_anew(stage):
     assert now["delay_p99"] is None
     assert stage.pg.value("SELECT clock_timestamp() - %s", (now["counted_since"],)) < timedelta(seconds=30)
     assert stage.pg.value(CAPTURED) == 100
-    stage.pg.execute("SELECT outbox.resume('default')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     relay_some(stage, 10)
     assert stage.stats()["confirmed"] == 10
 

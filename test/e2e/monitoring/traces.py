@@ -31,7 +31,7 @@ def test_one_call_shows_the_events_of_a_row_at_every_destination(stage, receiver
     for name, options in {"all": {}, "picky": {"retry_schedule": [1]}, "paused": {"workspace_id": "w"},
                           "deletions": {"event_types": "*.deleted"}, "other tenant": {"workspace_id": "x"}}.items():
         create_webhook(pg, receiver, name.replace(" ", "-"), **options)
-    pg.execute("SELECT outbox.pause_webhook('paused')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'paused')")
     pg.execute("INSERT INTO issues VALUES (7, 'w'); DELETE FROM issues; SELECT outbox.emit('t', '{}', 'issues', '8')")
     create_webhook(pg, receiver, "too-late")
 
@@ -104,14 +104,15 @@ def test_an_event_that_no_webhook_got_does_not_look_delivered(pg, receiver):
         return ask(pg, "SELECT kind, state, detail FROM outbox.trace_event(%s) WHERE name IN ('a', 'outbox.webhooks')", event_id)
 
     create_webhook(pg, receiver, "a", max_backlog=1)
-    pg.execute("SELECT outbox.pause_webhook('a')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     _, deferred = (pg.value("SELECT outbox.emit('t', '{}')") for _ in range(2))
     wait_webhook(pg, "a", "deferred = 1")
     assert trace(deferred) == [("webhook", "parked", "room in the backlog of the webhook, which is paused")]
 
-    pg.execute("SELECT outbox.pause('outbox.webhooks')")
+    pg.execute("SELECT outbox.pause_destination('relay', 'outbox.webhooks')")
     skipped = pg.value("SELECT outbox.emit('t', '{}')")
-    pg.execute("SELECT outbox.skip('outbox.webhooks', id, 'wrong') FROM outbox.event WHERE event_id = %s", (skipped,))
+    pg.execute("SELECT outbox.skip_event('relay', 'outbox.webhooks', event_id::text, 'wrong')"
+               " FROM outbox.event WHERE event_id = %s", (skipped,))
     assert [row[:2] for row in trace(skipped)] == [("relay", "dead")]
 
 

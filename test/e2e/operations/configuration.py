@@ -14,7 +14,6 @@ from harness.console import PACKAGE
 from harness.consumer import read_queue
 from harness.pages import section
 from harness.receiver import create_webhook, verified
-from harness.releases import CURRENT, update
 from harness.waiting import wait_until
 
 LOOPBACK = {"outbox_relay__webhook_allowed_networks": "127.0.0.1"}
@@ -51,7 +50,8 @@ def pg(start_installed):
     handlers.create_relay(pg, lanes=2)
     handlers.create_inbox(pg, "work")
     pg.execute("""
-        SELECT outbox.alter_relay('default', '{"exchange": "plane", "max_retained": "1GB"}'), outbox.pause('audit', 'later'),
+        SELECT outbox.alter_relay('default', '{"exchange": "plane", "max_retained": "1GB"}'),
+               outbox.pause_destination('relay', 'audit', 'later'),
                outbox.create_webhook('a "b"', 'http://127.0.0.1:1/hidden-path', '{"headers": {"x-key": "hidden-header"}}'),
                outbox.rotate_webhook_secret('a "b"'), outbox.register_schema('t', '{"const": null, "paused": 1}'),
                outbox.archive_to('{"command": "hidden-command"}')""")
@@ -95,7 +95,7 @@ def test_missing_options_are_reset_but_only_prune_drops_and_only_in_the_given_se
 def test_another_spelling_and_a_start_or_pause_are_no_change(pg):
     config = {"relays": {"new": {"handler": "app.on_event", "lanes": "2", "start": "beginning", "paused": True, "max_rate": None}}}
     assert apply(pg, config) == [("relays", "new", "created", None)]
-    pg.execute("SELECT outbox.resume('new')")
+    pg.execute("SELECT outbox.resume_destination('relay', 'new')")
     assert apply(pg, config) == []
     assert not pg.value("SELECT paused FROM outbox.relay WHERE name = 'new'")
 
@@ -123,7 +123,7 @@ def test_a_paused_default_is_copied_paused_but_only_once(pg):
     config = {"relays": {"default": {"paused": "hold", "exchange": "x"}}}
     assert [row[2:] for row in apply(pg, config, "empty")] == [("paused", None), ("altered", ["exchange"])]
     assert export(pg, dbname="empty")["relays"] == config["relays"]
-    pg.execute("SELECT outbox.resume('default')", dbname="empty")
+    pg.execute("SELECT outbox.resume_destination('relay', 'default')", dbname="empty")
     assert apply(pg, config, "empty") == []
 
 
@@ -229,24 +229,22 @@ def test_only_a_restored_database_with_a_subscription_waits(stage, restored, sub
     event_id = str(pg.value("SELECT outbox.emit('t', '{}')", dbname="copy"))
     assert (pg.value("SELECT state FROM outbox.stats()", dbname="copy") == "paused") == (restored and subscribed)
     if restored and subscribed:
-        pg.execute("SELECT outbox.resume('default')", dbname="copy")
+        pg.execute("SELECT outbox.resume_destination('relay', 'default')", dbname="copy")
     assert len(read_queue(stage.broker, stage.queue, {event_id}, 30)) == 1
 
 
-@pytest.mark.parametrize("version, then", [("1.2", "update"), ("1.2", "restore"), (CURRENT, "restore"), (CURRENT, "pause")])
-def test_a_configuration_ends_the_pause_of_the_guard_but_not_that_of_a_user(make_server, version, then):
+@pytest.mark.parametrize("then", ["restore", "pause"])
+def test_a_configuration_ends_the_pause_of_the_guard_but_not_that_of_a_user(make_server, then):
     pg = make_server(outbox_relay__amqp_url="amqp://127.0.0.1:1").start()
-    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'; UPDATE outbox.installation SET restored = true")
+    pg.execute("CREATE EXTENSION outbox_relay; UPDATE outbox.installation SET restored = true")
     pg.execute("CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = false, slot_name = NONE)")
-    if then == "update":
-        update(pg)
-    elif then == "restore":
+    if then == "restore":
         pg.execute("CREATE DATABASE copy")
         run(pg, 'pg_dump --no-subscriptions "$OLD" | psql "$NEW"', OLD=pg.dsn(), NEW=pg.dsn("copy"))
     else:
         pg.execute('CREATE ROLE "the migration guard" SUPERUSER LOGIN')
         with pg.connect(user="'the migration guard'") as user:
-            user.execute("SELECT outbox.pause('default')")
+            user.execute("SELECT outbox.pause_destination('relay', 'default')")
     changes = apply(pg, {"relays": {"default": {}}}, "copy" if then == "restore" else "postgres")
     assert changes == ([] if then == "pause" else [("relays", "default", "resumed", None)])
 

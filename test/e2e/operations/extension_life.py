@@ -40,7 +40,7 @@ def test_capture_refuses_to_lose_an_event_when_the_library_is_no_longer_preloade
     stage.pg.restart()
     for statement in ("UPDATE item SET version = version + 1", "TRUNCATE item", "SELECT outbox.emit('item.seen', '{}')",
                       "SELECT outbox.preview('item', 'DELETE', '{}', NULL)", "SELECT outbox.reconcile('item', '-infinity')",
-                      "SELECT outbox.capture_off()", "SELECT * FROM outbox.stats()", "SELECT outbox.pause('default', 'test')"):
+                      "SELECT outbox.capture_off()", "SELECT * FROM outbox.stats()", "SELECT outbox.pause_destination('relay', 'default', 'test')"):
         with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
             stage.pg.execute(statement)
 

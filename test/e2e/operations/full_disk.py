@@ -89,9 +89,9 @@ def test_a_full_disk_uses_up_no_attempts_of_a_handler(pg):
     pg.execute(handlers.SCHEMA + "CREATE OR REPLACE FUNCTION app.on_event(event jsonb) RETURNS void LANGUAGE sql"
                " AS $$ INSERT INTO app.handled (event) VALUES (event) $$")
     handlers.create_relay(pg, max_attempts=1)
-    pg.execute("SELECT outbox.pause('audit')")
+    pg.execute("SELECT outbox.pause_destination('relay', 'audit')")
     with filled_by_an_application(pg) as committed:
-        pg.execute("SELECT outbox.resume('audit')")
+        pg.execute("SELECT outbox.resume_destination('relay', 'audit')")
         wait_until(lambda: pg.execute("SELECT 1 FROM outbox.stats() WHERE relay = 'audit' AND state = 'backing off'"
                                       " AND detail LIKE '%No space left on device%'"))
         assert (pg.data / "base/pgsql_tmp_outbox_relay_reserve").stat().st_size <= 2**22

@@ -57,7 +57,7 @@ def test_maintenance_of_the_whole_database_under_load_loses_no_event(stage, note
         wait_until(lambda: writers.commits > done + 20, what="the writers continue")
     finally:
         writers.stop()
-    pg.execute("SELECT outbox.resume('default')")
+    pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     report, changes = stage.report(), pg.value("SELECT sum(version)::int FROM steady")
     note(f"{changes} row changes; {report}")
     assert report.nothing_wrong() and report.committed == changes

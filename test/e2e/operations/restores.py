@@ -38,7 +38,7 @@ def test_a_dump_restored_on_another_server_publishes_nothing_until_it_is_resumed
     wait_until(lambda: "is paused because it was restored from a dump" in other.pg.log_text(), 10, "the log has a warning")
     assert read_queue(stage.broker, stage.queue, (), quiet=2) == []
 
-    other.pg.execute("SELECT outbox.resume('default')")
+    other.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     report = other.report()
     assert report.exact() and report.received == 20, report
 
@@ -63,7 +63,7 @@ def test_a_dump_restored_over_its_own_database_publishes_nothing_until_it_is_res
     stage.pg.execute("UPDATE item SET version = version + 1")
     assert stage.wait_state("paused")["detail"].startswith(PAUSED)
     assert read_queue(stage.broker, stage.queue, (), quiet=2) == []
-    stage.pg.execute("SELECT outbox.resume('default')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     report = stage.report()
     assert report.exact() and report.received == 20, report
 
@@ -77,7 +77,7 @@ def test_a_copied_database_publishes_nothing_until_it_is_resumed_and_then_what_i
     detail = "SELECT detail FROM outbox.stats() WHERE state = 'paused'"
     wait_until(lambda: (stage.pg.execute(detail, dbname="copy") or [("",)])[0][0].startswith(PAUSED), 20, "it is paused")
     assert read_queue(stage.broker, stage.queue, (), quiet=2) == []
-    stage.pg.execute("SELECT outbox.resume('default')", dbname="copy")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')", dbname="copy")
     made = stage.pg.execute("SELECT event_id::text FROM outbox.event WHERE event_type = 'copy.made'", dbname="copy")
     assert [(message.event_id,) for message in read_queue(stage.broker, stage.queue, {made[0][0]})] == made
     stage.write(20)
@@ -85,8 +85,7 @@ def test_a_copied_database_publishes_nothing_until_it_is_resumed_and_then_what_i
 
 
 @pytest.mark.parametrize("copy_by, end", [
-    ("dump", "resume_destination('relay', 'app')"), ("template", """archive_to((SELECT options FROM outbox.archive))"""),
-    pytest.param("dump", "resume('app')", marks=pytest.mark.long)])
+    ("dump", "resume_destination('relay', 'app')"), ("template", """archive_to((SELECT options FROM outbox.archive))""")])
 def test_a_copy_keeps_its_events_out_of_the_archive_until_it_is_told(start_installed, copy_by, end):
     def run(sql):
         return pg.execute(sql, dbname="copy")
@@ -100,7 +99,7 @@ def test_a_copy_keeps_its_events_out_of_the_archive_until_it_is_told(start_insta
         pg.run_client("pg_restore", "--exit-on-error", "-d", "copy", dump(pg))
     run("SELECT outbox.emit('scrubbed', '{}')")
     wait_until(lambda: run("SELECT 1 FROM outbox.problems() WHERE problem = 'archive fails'"))
-    run("""SELECT outbox.create_relay('new', '{"consumer": "postgres"}'), outbox.resume('new'), outbox.drop_relay('new')""")
+    run("""SELECT outbox.create_relay('new', '{"consumer": "postgres"}'), outbox.resume_destination('relay', 'new'), outbox.drop_relay('new')""")
     wait_until(lambda: run("SELECT 1 FROM outbox.slices WHERE 'archive' = ANY (kept_by) OR kept_by::text ~ 'app'"))
     time.sleep(1.5)
     assert not file.exists()
@@ -123,7 +122,7 @@ def test_the_resume_after_a_dump_names_the_missing_log_and_keeps_the_report_of_a
     copy.run_client("pg_restore", "--exit-on-error", "-d", "postgres", dump(brokerless))
     with copy.connect() as session:
         warnings = warnings_of(session)
-        session.execute("SELECT outbox.resume_webhook('w')")
+        session.execute("SELECT outbox.resume_destination('webhook', 'w')")
         wait_webhook(copy, "w", "(delivered, dropped) = (5, 15)")
         assert (warnings, health()) == (['webhook "w" came with a dump or a copied database'], [("webhook overflow",)])
     copy.execute("SELECT outbox.resume_destination('webhook', 'w')")

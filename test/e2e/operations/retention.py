@@ -112,7 +112,7 @@ def test_the_log_is_full_when_no_slice_is_free_and_the_present_one_has_had_its_s
 
 @pytest.mark.core
 def test_a_paused_relay_holds_events_back_and_a_dropped_one_does_not(stage, ledger):
-    stage.pg.execute("SELECT outbox.create_relay('second'); SELECT outbox.pause('second')")
+    stage.pg.execute("SELECT outbox.create_relay('second'); SELECT outbox.pause_destination('relay', 'second')")
     ledger.write(100)
     stage.pg.execute("SELECT pg_sleep(%s)", (RETENTION / 2,))
     ledger.write(1)
@@ -137,7 +137,7 @@ def test_who_changes_a_relay_and_does_not_end_is_named(stage, ledger):
     ledger.write(1)
     stage.wait_confirmed(1)     # The relay's row exists now. An uncommitted pause would create it, and no lane could start.
     with stage.pg.connect(autocommit=False) as session:
-        session.execute("SELECT outbox.pause('default')")
+        session.execute("SELECT outbox.pause_destination('relay', 'default')")
         ledger.write(10)
         stage.wait_settled()
         wait_kept(stage, f"process {session.execute('SELECT pg_backend_pid()').fetchone()[0]}")
@@ -198,7 +198,7 @@ def test_dead_events_and_slices_go_beside_an_open_batch_and_other_locks(brokerle
     with clients.client(pg) as client, pg.connect(autocommit=False) as other:
         pg.execute(emit, (1, "a"))
         client.receive()
-        client.nack()
+        client.fail()
         wait_until(lambda: pg.value("SELECT count(until) FROM outbox.slice") or not pg.execute("TABLE outbox.event"))
         pg.execute(emit, (2, "a"))
         pg.execute(emit, (3, "b"))
@@ -209,7 +209,7 @@ def test_dead_events_and_slices_go_beside_an_open_batch_and_other_locks(brokerle
         pg.set(outbox_relay__dead_retention="1s")
         wait_until(lambda: not pg.execute("TABLE outbox.dead_letters"), 10, "the dead event is discarded")
         other.rollback()
-        client.ack()
+        client.ack_all()
         assert client.receive(wait="10 s") == [("a", 2)]
     assert pg.value("SELECT discarded FROM outbox.relay WHERE name = 'c'") == 1
 
@@ -253,7 +253,7 @@ def test_a_parked_event_is_delivered_though_its_slice_is_gone(stage, ledger):
     wait_truncated(stage)
     assert stage.pg.value("SELECT count(*) FROM outbox.parked") == 10
     stage.broker.declare(stage.queue)
-    stage.pg.execute("SELECT outbox.retry('default')")
+    stage.pg.execute("SELECT outbox.retry_now('relay', 'default')")
     assert ledger.report().exact()
 
 

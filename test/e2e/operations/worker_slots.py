@@ -9,7 +9,6 @@ from harness import handlers, jobs
 from harness.consumer import read_queue
 from harness.proxy import Proxy
 from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
-from harness.releases import CURRENT
 from harness.waiting import wait_until
 
 DEFAULT = pytest.mark.server(max_worker_processes=8, outbox_relay__webhook_allowed_networks="127.0.0.1")
@@ -22,11 +21,11 @@ SINK = """
         AS $$ INSERT INTO sunk (event_type, n) VALUES (event ->> 'event_type', (event #>> '{payload,n}')::int) $$"""
 
 
-def create_databases(pg, count, version=CURRENT):
+def create_databases(pg, count):
     names = [f"db{number}" for number in range(count)]
     for name in names:
         pg.execute(f"CREATE DATABASE {name}")
-        pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'", dbname=name)
+        pg.execute("CREATE EXTENSION outbox_relay", dbname=name)
     return names
 
 
@@ -50,9 +49,8 @@ def recall_workers(pg):
 
 
 @DEFAULT
-@pytest.mark.parametrize("version", [CURRENT, "1.1"])
-def test_more_databases_than_slots_all_deliver_once_and_are_healthy(stage, version):
-    names = create_databases(stage.pg, 8, version)
+def test_more_databases_than_slots_all_deliver_once_and_are_healthy(stage):
+    names = create_databases(stage.pg, 8)
     for name in names:      # they share it on purpose
         stage.pg.execute("""SELECT outbox.alter_relay('default', '{"exchange": "outbox"}')""", dbname=name)
     sent = []
@@ -63,9 +61,7 @@ def test_more_databases_than_slots_all_deliver_once_and_are_healthy(stage, versi
     assert sorted(message.event_id for message in stage.received) == sorted(sent)
     for name in names:
         wait_until(lambda: stage.pg.execute("SELECT state, confirmed FROM outbox.stats()", dbname=name) == [("idle", 3)])
-        # The catalog of 1.1 does not know that a keeper may have yielded its process.
-        problems = stage.pg.execute("SELECT problem FROM outbox.problems()", dbname=name)
-        assert problems in ([[], [("no keeper",)]] if version == "1.1" else [[]])
+        assert stage.pg.execute("SELECT problem FROM outbox.problems()", dbname=name) == []
     stage.pg.execute("DROP DATABASE db0")
 
 
@@ -132,7 +128,7 @@ def test_a_lane_without_a_process_returns_for_a_retry_and_for_a_change(stage, re
     create_sinks(pg, 1)
     handlers.create_relay(pg, event_types="t")
     create_webhook(pg, receiver, "a", event_types="t")
-    pg.execute("SELECT outbox.pause_webhook('a')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     handlers.trap(pg, 1)
     handlers.emit(pg, 1)
     wait_until(lambda: pg.value("SELECT max(attempts) >= 2 FROM outbox.parked"))
@@ -141,7 +137,7 @@ def test_a_lane_without_a_process_returns_for_a_retry_and_for_a_change(stage, re
     handlers.assert_exact(pg, 1)
     wait_webhook(pg, "a", "backlog = 1")
     evict(pg, "outbox.webhooks")
-    pg.execute("SELECT outbox.resume_webhook('a')")
+    pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
     receiver.wait(1, timeout=20)
 
 
@@ -168,10 +164,10 @@ def test_a_backfill_that_takes_turns_with_its_receiver_finishes_and_adds_nothing
     emitted = jobs.show(pg, job, "emitted")
     for _ in range(3):
         evict(pg, "default")
-        pg.execute("SELECT outbox.pause('default')")     # any change brings the job worker back
+        pg.execute("SELECT outbox.pause_destination('relay', 'default')")     # any change brings the job worker back
         time.sleep(1)
     assert jobs.show(pg, job, "emitted") == emitted
-    pg.execute("SELECT outbox.resume('default')")
+    pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     wait_until(lambda: handlers.emit(pg, 1) or jobs.show(pg, job, "state = 'done'"), 120)       # beside live events
     assert stage.report().exact()
 
@@ -221,13 +217,13 @@ def test_turns_neither_repeat_nor_omit_lines_of_the_server_log(stage):
     pg = stage.pg
     pg.set(outbox_relay__amqp_url="amqp://guest:guest@127.0.0.1:1/%2f")
     create_sinks(pg, 2)
-    pg.execute("SELECT outbox.pause('r1'), outbox.emit('t', '{}')")
+    pg.execute("SELECT outbox.pause_destination('relay', 'r1'), outbox.emit('t', '{}')")
     for _ in range(2):
         failed_at = stage.stats()["last_error_at"]
         recall_workers(pg)
         wait_until(lambda: stage.stats()["last_error_at"] != failed_at)
         evict(pg, "default")
-    pg.execute("SELECT outbox.resume('r1')")
+    pg.execute("SELECT outbox.resume_destination('relay', 'r1')")
     wait_until(lambda: '"r1" was resumed' in pg.log_text(), 10)
     assert [pg.log_text().count(line) for line in ('"r1" is paused', "WARNING:  outbox_relay: relay default/0")] == [1, 1]
 
@@ -266,7 +262,7 @@ def test_lanes_of_a_recreated_extension_inherit_nothing(stage):
     wait_until(lambda: stage.stats("r0")["confirmed"])
     pg.execute("DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay;"
                " SELECT outbox.create_relay('new', '{\"handler\": \"public.sink\"}'); SELECT outbox.emit('t', '{}')")
-    pg.execute("CALL outbox.drain('new')")
+    pg.execute("CALL outbox.drain_destination('relay', 'new')")
     wait_until(lambda: pg.execute("SELECT name FROM outbox.workers() WHERE kind = 'lane' ORDER BY 1") == [("default",), ("new",)])
     assert stage.stats("new")["confirmed"] <= 1
 
@@ -363,15 +359,14 @@ def test_a_commit_wakes_only_the_lanes_that_can_want_its_events(make_server):
     emit("e0", 11)
 
 
-@pytest.mark.parametrize("version", ["1.1", CURRENT])
-def test_a_backfill_continues_when_its_webhook_is_resumed(make_server, receiver, version):
+def test_a_backfill_continues_when_its_webhook_is_resumed(make_server, receiver):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
-    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}';" + OLD_ROWS.format(200))
+    pg.execute("CREATE EXTENSION outbox_relay;" + OLD_ROWS.format(200))
     create_webhook(pg, receiver, "a")
-    pg.execute("SELECT outbox.pause_webhook('a')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     job = jobs.backfill(pg, "old", webhook="a")
     jobs.wait(pg, job, "detail ~ 'catch up'")
-    pg.execute("SELECT outbox.resume_webhook('a')")
+    pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
     jobs.wait(pg, job, timeout=30)
 
 
@@ -387,5 +382,5 @@ def test_a_backfill_that_waits_for_a_paused_relay_sleeps(stage):
         seen.update(pg.execute(last_transaction))
         time.sleep(0.1)
     assert 1 <= len(seen) <= 3      # any signal wakes it once
-    pg.execute("SELECT outbox.resume('default')")
+    pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     jobs.wait(pg, job, timeout=30)

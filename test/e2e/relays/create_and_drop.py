@@ -67,7 +67,7 @@ def test_a_drop_says_how_many_events_it_discards(brokerless, receiver):
         'dropping webhook "w" discards about 7 pending and 0 dead events']
     assert 'WARNING:  dropping relay "b" discards about 7 pending events' in pg.log_text()
 
-    pg.execute("SELECT outbox.pause('outbox.webhooks')")
+    pg.execute("SELECT outbox.pause_destination('relay', 'outbox.webhooks')")
     wait_until(lambda: pg.value("SELECT state FROM outbox.stat_relay") == "paused" and not pg.pids("outbox_relay lane"))
     handlers.emit(pg, 5)
     assert roles.warnings(pg, "postgres", "SELECT outbox.drop_webhook('idle')") == [

@@ -29,7 +29,7 @@ def test_an_event_is_unclaimed_then_claimed_then_processed_and_says_since_when(s
     waiting = of(stage, "thing.made")
     assert (waiting["state"], waiting["claimed_at"], waiting["processed_at"]) == ("unclaimed", None, None)
     with stage.broker.hanging(stage.queue):
-        stage.pg.execute("SELECT outbox.resume('default')")
+        stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
         wait_until(lambda: stage.stats()["in_flight"] == 1, 30, "it is in flight")
         claimed = of(stage, "thing.made")
         assert (claimed["state"], claimed["claim_count"], claimed["processed_at"]) == ("claimed", 1, None)
@@ -68,7 +68,7 @@ def test_every_event_is_counted_once_whatever_has_become_of_it(stage):
     emit(stage, "bad.one", "2")
     emit(stage, "good.two", "2")
     wait_until(lambda: stage.stats()["parked"] == 2, 30, "two are parked")
-    stage.pg.execute("SELECT outbox.skip('default', id, 'x') FROM outbox.event WHERE event_type = 'bad.one'")
+    stage.pg.execute("SELECT outbox.skip_event('relay', 'default', event_id::text, 'x') FROM outbox.event WHERE event_type = 'bad.one'")
     wait_until(lambda: states(stage) == {"good.one": "processed", "bad.one": "dead", "good.two": "processed"}, 30,
                "the dead one's key goes on")
     dead = of(stage, "bad.one")
@@ -123,7 +123,7 @@ def test_trace_says_what_an_event_waits_for_on_its_way(stage):
     paused = wait_detail(stage, first, "postgres has paused the relay: a new consumer")
     assert (paused["state"], paused["lane"]) == ("unclaimed", 0) and paused["since"]
     with stage.broker.hanging(stage.queue):
-        stage.pg.execute("SELECT outbox.resume('default')")
+        stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
         sent = wait_detail(stage, first, "the broker's confirm")
         assert sent["state"] == "claimed" and sent["since"] == sent["claimed_at"]
         (id,) = stage.pg.execute("SELECT id FROM outbox.event WHERE event_id = %s", (first,))[0]
@@ -153,7 +153,7 @@ def test_trace_says_what_a_parked_or_dead_event_waits_for(stage):
     assert "no queue takes it" in unroutable["last_error"] and unroutable["next_attempt_at"]
     (id,) = stage.pg.execute("SELECT id FROM outbox.event WHERE event_id = %s", (first,))[0]
     assert trace(stage, second)["detail"] == f"event {id}, which is before it in its key"
-    stage.pg.execute("SELECT outbox.skip('default', %s, 'x')", (id,))
+    stage.pg.execute("SELECT outbox.skip_event('relay', 'default', %s, 'x')", (str(first),))
     assert trace(stage, first)["state"] == "dead" and "outbox.resend()" in trace(stage, first)["detail"]
 
 

@@ -36,7 +36,7 @@ def test_a_lane_that_crashed_three_times_in_a_row_is_failing_until_it_is_paused_
 
     stage.pause()
     wait_until(lambda: not marks(stage), 20, "the crashes are forgotten")
-    stage.pg.execute("SELECT outbox.resume('default')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     stage.wait_settled()
     assert stage.report().nothing_wrong()
     kill_lane(stage)

@@ -159,7 +159,7 @@ def test_the_log_says_what_is_in_the_way_of_a_new_number_of_lanes(stage):
     with stage.pg.connect(autocommit=False) as session:
         session.execute("SELECT outbox.alter_relay('default', '{\"lanes\": 2}')")
         session.commit()
-        session.execute("SELECT outbox.retry('default')")
+        session.execute("SELECT outbox.retry_now('relay', 'default')")
         wait_until(lambda: "cannot change the number of lanes of relay \"default\" yet" in stage.pg.log_text(), 30, "the log says so")
         session.commit()
     wait_lanes(stage, 2)

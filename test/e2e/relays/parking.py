@@ -12,6 +12,9 @@ from harness.parked import RETRIES_PER_SECOND, alter, emit, parked, types, wait_
 from harness.waiting import wait_until
 from harness.workload import Writers
 
+GIVE_UP = ("SELECT outbox.skip_event('relay', 'default', event_id::text), outbox.discard_dead('relay', 'default', event_id::text)"
+           "  FROM outbox.parked")
+
 
 @pytest.fixture
 def only(stage):
@@ -119,10 +122,10 @@ def test_a_message_that_fits_no_broker_is_dead_and_redriven_when_it_fits(stage):
     stage.pg.set(outbox_relay__max_message_size="64kB")
     stage.pg.execute("SELECT outbox.emit('large', to_jsonb(repeat('x', 65500)))")      # too large only with its envelope
     wait_parked(stage, 1, "state = 'dead' AND reason = 'unfit' AND attempts = 0")
-    stage.pg.execute("SELECT outbox.redrive('default')")
+    stage.pg.execute("SELECT outbox.resend('relay', 'default')")
     wait_parked(stage, 1, "state = 'dead' AND reason = 'unfit'")
     stage.pg.set(outbox_relay__max_message_size="1MB")
-    stage.pg.execute("SELECT outbox.redrive('default')")
+    stage.pg.execute("SELECT outbox.resend('relay', 'default')")
     wait_parked(stage, 0)
     (message,) = read_queue(stage.broker, stage.queue, (), quiet=1)
     assert len(message.envelope["payload"]) == 65_500
@@ -161,7 +164,7 @@ def test_words_of_the_broker_that_it_cut_within_a_character_are_kept_as_text(sta
     finally:
         stage.broker.change_user("clear_topic_permissions", "guest", "/")
     if overflow:
-        stage.pg.execute("SELECT outbox.redrive('default')")
+        stage.pg.execute("SELECT outbox.resend('relay', 'default')")
     wait_parked(stage, 0)
 
 
@@ -188,9 +191,9 @@ def test_an_event_that_was_skipped_while_it_was_tried_stays_skipped(stage, only)
     emit(stage, "bad.type", "1")
     wait_parked(stage, 1)
     with stage.broker.suspended():
-        stage.pg.execute("SELECT outbox.retry('default')")
+        stage.pg.execute("SELECT outbox.retry_now('relay', 'default')")
         wait_until(lambda: stage.stats()["in_flight"] == 1, 30, "it is tried once more")
-        stage.pg.execute("SELECT outbox.skip('default', max(id), 'x') FROM outbox.parked")
+        stage.pg.execute("SELECT outbox.skip_event('relay', 'default', event_id::text, 'x') FROM outbox.parked")
     stage.broker.declare(stage.queue, binding="#")
     assert read_queue(stage.broker, stage.queue, (), quiet=4) == []
     assert parked(stage) == [("bad.type", "1", "dead", "skipped", 0)]
@@ -200,14 +203,15 @@ def test_an_event_that_was_skipped_while_it_was_tried_stays_skipped(stage, only)
 def test_a_skipped_event_of_the_log_is_never_sent_and_its_key_goes_on(stage):
     for number in range(3):
         emit(stage, f"thing.{number}", "1")
-    ids = [row[0] for row in stage.pg.execute("SELECT id FROM outbox.event ORDER BY id")]
-    stage.pg.execute("SELECT outbox.skip('default', %s, 'it breaks the consumer')", (ids[1],))
-    for decision in ("discard", "redrive"):
-        assert stage.pg.value(f"SELECT outbox.{decision}('default')") == 0, "or the lane would send it after all, or twice"
+    ids = [row[0] for row in stage.pg.execute("SELECT event_id::text FROM outbox.event ORDER BY id")]
+    stage.pg.execute("SELECT outbox.skip_event('relay', 'default', %s, 'it breaks the consumer')", (ids[1],))
+    for decision, of_all in ("discard_dead", ", older_than => '0'"), ("resend", ""):
+        changed = stage.pg.value(f"SELECT outbox.{decision}('relay', 'default'{of_all})")
+        assert changed == 0, "or the lane would send it after all, or twice"
         with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="the relay has not reached it yet"):
-            stage.pg.execute(f"SELECT outbox.{decision}('default', %s)", (ids[1],))
+            stage.pg.execute(f"SELECT outbox.{decision}('relay', 'default', %s)", (ids[1],))
     stage.pg.execute("SELECT outbox.create_relay('other', '{\"start\": \"beginning\"}')")
-    stage.pg.execute("SELECT outbox.skip('other', %s, 'x')", (ids[1],))
+    stage.pg.execute("SELECT outbox.skip_event('relay', 'other', %s, 'x')", (ids[1],))
     stage.pg.execute("SELECT outbox.drop_relay('other')")
     assert len(parked(stage)) == 1
     stage.connect_broker()
@@ -215,7 +219,7 @@ def test_a_skipped_event_of_the_log_is_never_sent_and_its_key_goes_on(stage):
     assert types(read_queue(stage.broker, stage.queue, ())) == ["thing.0", "thing.2"]
     error = stage.pg.value("SELECT last_error FROM outbox.parked WHERE state = 'dead' AND reason = 'skipped'")
     assert error == "skipped by postgres: it breaks the consumer"
-    wait_until(lambda: stage.pg.value("SELECT outbox.discard('default')") == 1, 10, "the lane has passed it")
+    wait_until(lambda: stage.pg.value("SELECT outbox.discard_dead('relay', 'default', older_than => '0')") == 1, 10, "the lane has passed it")
 
 
 def test_a_transaction_that_decides_about_parked_events_and_stays_open_stops_nobody(stage, only):
@@ -223,7 +227,7 @@ def test_a_transaction_that_decides_about_parked_events_and_stays_open_stops_nob
     emit(stage, "bad.type", "1")
     wait_parked(stage, 1)
     with stage.pg.connect(autocommit=False) as session:
-        session.execute("SELECT outbox.discard('default', id) FROM outbox.parked")
+        assert session.execute(GIVE_UP).fetchall() == [(True, 1)]
         pid = stage.lane_pid()
         emit(stage, "good.type", "2", count=100)
         emit(stage, "bad.type", "3")
@@ -244,7 +248,7 @@ def test_while_somebody_decides_about_parked_events_others_are_parked_and_flow_a
     wait_parked(stage, 1)
     with stage.pg.connect(autocommit=False) as session:
         session.execute("SELECT outbox.alter_relay('default', '{\"max_parked\": 1000}')")
-        session.execute("SELECT outbox.retry('default')")
+        session.execute("SELECT outbox.retry_now('relay', 'default')")
         returned = stage.stats()["returned"]
         emit(stage, "bad.type", "2", count=50)
         emit(stage, "good.type", "3")
@@ -292,7 +296,8 @@ def test_a_dump_carries_parked_events_and_the_restored_relay_sends_them_once_it_
     emit(stage, "bad.type", "2")
     wait_parked(stage, 3)
     stage.pg.set(outbox_relay__clock_offset=None)
-    stage.pg.execute("SELECT outbox.skip('default', max(id), 'for the test') FROM outbox.parked")
+    stage.pg.execute("SELECT outbox.skip_event('relay', 'default', event_id::text, 'for the test')"
+                     "  FROM (SELECT event_id FROM outbox.parked ORDER BY id DESC LIMIT 1) AS last")
     rows = parked(stage)
     dump = stage.pg.directory / "dump"
     stage.pg.run_client("pg_dump", "-f", dump)
@@ -303,7 +308,7 @@ def test_a_dump_carries_parked_events_and_the_restored_relay_sends_them_once_it_
                             dbname="copy") == rows
     stage.broker.declare(stage.queue, binding="#")
     assert read_queue(stage.broker, stage.queue, (), quiet=2) == [], "nobody has adopted it"
-    stage.pg.execute("SELECT outbox.resume('default')", dbname="copy")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')", dbname="copy")
     wait_until(lambda: stage.broker.depth(stage.queue) == 2, 30, "they need no new event to be sent")
     stage.pg.execute("SELECT outbox.emit('good.new', '{}', 'thing', '1')", dbname="copy")
     messages = read_queue(stage.broker, stage.queue, (), quiet=5)
@@ -329,12 +334,12 @@ def test_a_relay_begins_with_more_to_change_in_the_table_than_it_reads_at_a_time
         wait_until(lambda: stage.stats()["in_flight"] >= 1, 10, "it is in flight")
         emit(stage, "bad.behind", "4")      # and this one is passed meanwhile
         wait_parked(stage, 4)
-        stage.pg.execute("SELECT outbox.pause('default')")
+        stage.pg.execute("SELECT outbox.pause_destination('relay', 'default')")
         wait_until(lambda: not stage.stats()["pid"], 10, "the lane has ended")
     # The next of its key comes to the head, of a routing key that no queue takes: the lane notes that as it begins.
-    stage.pg.execute("SELECT outbox.discard('default', id) FROM outbox.parked WHERE event_type = 'worse.first'")
+    stage.pg.execute(f"{GIVE_UP} WHERE event_type = 'worse.first'")
     assert [row[3] for row in parked(stage)] == ["waiting", "unroutable", "unroutable"]
-    stage.pg.execute("SELECT outbox.resume('default')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     wait_until(lambda: stage.stats()["backlog"] == 0 and stage.stats()["in_flight"] == 0, 15, "what was left is read again")
     wait_parked(stage, 3, "reason = 'unroutable'")
     stage.broker.declare("bad.behind", exchange="")
@@ -390,7 +395,7 @@ def test_twenty_thousand_parked_events_are_out_in_seconds(stage, only, note):
     wait_parked(stage, 20_000)
     note(f"{stage.stats()['memory'] / 2**20:.0f} MB with 20,000 parked")
     stage.broker.declare(stage.queue, binding="#")
-    stage.pg.execute("SELECT outbox.retry('default')")
+    stage.pg.execute("SELECT outbox.retry_now('relay', 'default')")
     began = time.monotonic()
     wait_parked(stage, 0, timeout=38)
     note(f"{20_000 / (time.monotonic() - began):.0f} events/s out of the table")

@@ -40,7 +40,7 @@ def test_a_refused_event_is_parked_with_its_key_tried_again_and_delivered_in_ord
     assert [(row[0], row[3]) for row in parked(stage)] == [("full.first", "refused"), ("good.second", "waiting")]
     assert types(read_queue(broker, other, (), quiet=0.5)) == ["good.third"]
     make_room(stage, "full.#")
-    assert stage.pg.value("SELECT outbox.retry('default')") == 1
+    assert stage.pg.value("SELECT outbox.retry_now('relay', 'default')") == 1
     wait_parked(stage, 0, timeout=5)
     assert types(read_queue(broker, stage.queue, (), quiet=0.5)) == ["full.first"]
     assert types(read_queue(broker, other, (), quiet=0.5)) == ["good.second"]
@@ -58,14 +58,14 @@ def test_an_event_is_dead_after_max_attempts_its_key_goes_on_and_a_redriven_one_
     assert types(read_queue(broker, other, (), quiet=1)) == ["good.second"]
     assert stage.stats()["dead"] == 1 and stage.stats()["parked"] == 0
     make_room(stage, "full.#")
-    assert stage.pg.value("SELECT outbox.redrive('default')") == 1
+    assert stage.pg.value("SELECT outbox.resend('relay', 'default')") == 1
     wait_parked(stage, 0)
     (late,) = read_queue(broker, stage.queue, (), quiet=1)
     assert late.event_type == "full.first" and late.headers["outbox-late"] is True
     assert stage.stats()["order_breaks"] == 1
 
 
-@pytest.mark.parametrize("decision", ["redrive", "discard", "skip"])
+@pytest.mark.parametrize("decision", ["resend", "discard", "skip"])
 def test_with_on_dead_block_the_key_waits_until_someone_decides(stage, broker, other, decision):
     alter(stage, '{"max_attempts": 1, "on_dead": "block"}')
     fill(stage, "full.#")
@@ -80,14 +80,14 @@ def test_with_on_dead_block_the_key_waits_until_someone_decides(stage, broker, o
     emit(stage, "good.fourth", "1")
     wait_parked(stage, 3)
     make_room(stage, "full.#")
-    dead = stage.pg.value("SELECT id FROM outbox.parked WHERE state = 'dead'")
-    stage.pg.execute({"redrive": "SELECT outbox.redrive('default', %s)",
-                      "discard": "SELECT outbox.discard('default', %s, 'not wanted')",
-                      "skip": "SELECT outbox.skip('default', %s, 'not wanted')"}[decision], (dead,))
+    dead = stage.pg.value("SELECT event_id FROM outbox.dead_letters")
+    stage.pg.execute({"resend": "SELECT outbox.resend('relay', 'default', %s)",
+                      "discard": "SELECT outbox.discard_dead('relay', 'default', %s, 'not wanted')",
+                      "skip": "SELECT outbox.skip_event('relay', 'default', %s, 'not wanted')"}[decision], (dead,))
     wait_parked(stage, 0, "state = 'parked'")
     assert types(read_queue(broker, other, (), quiet=1)) == ["good.second", "good.fourth"]
     first = read_queue(broker, stage.queue, (), quiet=0.5)
-    assert types(first) == (["full.first"] if decision == "redrive" else [])
+    assert types(first) == (["full.first"] if decision == "resend" else [])
     assert not any("outbox-late" in message.headers for message in first), "its key waited for it"
     assert [row[2:4] for row in parked(stage)] == ([("dead", "skipped")] if decision == "skip" else [])
     assert stage.stats()["discarded"] == (1 if decision == "discard" else 0)
@@ -117,7 +117,7 @@ def test_an_event_that_is_overtaken_while_it_waits_to_go_out_with_others_says_th
                      "  FROM (VALUES ('full', 'two'), ('full', 'one'), ('good', 'one')) AS e (type, key)")
     wait_until(lambda: broker.depth(other) == 1, 60, "the later one of the key has come")
     make_room(stage, "full.#")
-    stage.pg.execute("SELECT outbox.retry('default')")
+    stage.pg.execute("SELECT outbox.retry_now('relay', 'default')")
     wait_parked(stage, 0)
     stage.wait_settled()
     late = [json.loads(message.body) for message in read_queue(broker, stage.queue, (), quiet=1) if "outbox-late" in message.headers]

@@ -174,7 +174,7 @@ def test_a_filter_that_leaves_out_very_many_events_delivers_the_one_behind_them(
     rare = make_relay("rare").create(event_types="rare")
     stage.pg.set(outbox_relay__batch_size=10)
     with stage.pg.connect() as session:
-        session.execute("SELECT outbox.pause('default')")
+        session.execute("SELECT outbox.pause_destination('relay', 'default')")
         session.execute("SELECT count(outbox.emit('common', '{}')) FROM generate_series(1, 20000)")
         (event_id,) = session.execute("SELECT outbox.emit('rare', '{}')::text").fetchone()
     assert [message.event_type for message in rare.read([event_id])] == ["rare"]
@@ -211,7 +211,7 @@ def test_a_paused_relay_rests_says_who_and_why_and_goes_on_where_it_was(stage, m
     assert second.stats()[0]["confirmed"] == confirmed
     assert second.stats()[0]["backlog"] > 0
     assert second.stats()[0]["pid"] is None
-    stage.pg.execute("SELECT outbox.resume('second')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'second')")
     writers.finish()
     committed = checker.committed_events(stage.pg)
     report = second.report(committed)
@@ -232,7 +232,7 @@ def test_a_paused_relay_stays_paused_over_a_restart_of_the_server(stage, make_re
     stage.wait_settled()
     assert second.wait_state("paused")["detail"] == "by postgres"
     assert second.read() == []
-    stage.pg.execute("SELECT outbox.resume('second')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'second')")
     second.wait_settled()
     assert len(second.read()) == 20
 
@@ -284,11 +284,11 @@ def test_paused_relays_use_up_no_places_either_and_keep_their_counts(stage):
     stage.write(10)
     wait_until(lambda: running() == {"default", "a", "b"}, 20, "three lanes run")
     stage.wait_settled()
-    stage.pg.execute("SELECT outbox.pause(name) FROM outbox.relay")
+    stage.pg.execute("SELECT outbox.pause_destination('relay', name) FROM outbox.relay")
     stage.pg.execute("SELECT outbox.create_relay(name) FROM unnest(ARRAY['c', 'd', 'e']) AS name")
     wait_until(lambda: running() == {"c", "d", "e"}, 30, "three others run")
     stage.pause("e")
-    stage.pg.execute("SELECT outbox.resume('default')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     wait_until(lambda: running() == {"default", "c", "d"}, 30, "the first one runs again")
     assert stage.stats()["confirmed"] == 10
 

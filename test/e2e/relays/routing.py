@@ -43,7 +43,7 @@ def test_the_cures_are_named_immediately_and_free_what_is_parked(stage, option, 
 
     stage.pause()       # so that the next retry can be put off, as after some minutes of failures
     stage.pg.execute("UPDATE outbox.parked SET next_attempt_at = now() + '1 minute' WHERE reason = 'unroutable'")
-    stage.pg.execute("SELECT outbox.resume('default')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     stage.wait_state("idle")
     said = notices(stage.pg, "postgres", "SELECT outbox.alter_relay('default', %s)", (json.dumps({option: value}),))
     wait_parked(stage, 0, timeout=30)
@@ -94,7 +94,7 @@ def test_a_relay_with_a_filter_parks_and_excludes_an_event_whose_type_is_not_utf
 def test_a_filter_leaves_dead_events_alone_also_when_they_are_resent(stage):
     emit(stage, "unwanted", "1")
     wait_parked(stage, 1)
-    stage.pg.execute("SELECT outbox.skip('default', id, 'later') FROM outbox.parked")
+    stage.pg.execute("SELECT outbox.skip_event('relay', 'default', event_id::text, 'later') FROM outbox.parked")
     alter(stage, '{"event_types": "wanted"}')
     assert stage.pg.value("SELECT outbox.resend('relay', 'default', event_id::text) FROM outbox.parked") == 1
     wait_parked(stage, 1, "reason = 'unroutable'")

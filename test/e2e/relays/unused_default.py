@@ -22,7 +22,7 @@ def test_it_holds_no_log_no_worker_and_no_problem_until_it_gets_a_broker(stage, 
     assert receiver.wait(1)[0].json["event_type"] == "t.snapshot"
     assert pg.value("SELECT webhook FROM outbox.jobs") == "a"
     assert "t.created" in pg.value("SELECT outbox.asyncapi()")["channels"]
-    pg.execute("CALL outbox.drain('default', '1 second')")
+    pg.execute("CALL outbox.drain_destination('relay', 'default', '1 second')")
     wait_until(lambda: not pg.execute("TABLE outbox.event") and len(pg.pids("outbox_relay lane")) == 1)
     assert pg.execute("SELECT * FROM outbox.health('0')") == [("ok", [])]
     assert (stage.stats()["state"], stage.stats()["backlog"]) == ("unused", 0)
@@ -38,11 +38,9 @@ def test_it_holds_no_log_no_worker_and_no_problem_until_it_gets_a_broker(stage, 
 
 USES = {
     "altered": lambda pg: pg.execute("SELECT outbox.alter_relay('default', '{\"exchange\": null}')"),
-    "paused": lambda pg: pg.execute("SELECT outbox.pause('default')"),
+    "paused": lambda pg: pg.execute("SELECT outbox.pause_destination('relay', 'default')"),
     "invalid URL": lambda pg: pg.set(outbox_relay__amqp_url="rabbit:5672"),
     "invalid URL at start": lambda pg: (pg.set(outbox_relay__amqp_url="rabbit:5672"), pg.restart()),
-    "from 1.1": lambda pg: pg.psql("-c", "DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '1.1'",
-                                   "-c", "SELECT outbox.resume('default')", "-c", "ALTER EXTENSION outbox_relay UPDATE"),
 }
 
 

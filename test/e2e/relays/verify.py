@@ -51,7 +51,8 @@ def test_what_was_captured_is_settled_pending_parked_or_dead_by_type(stage):
     emit(stage, "bad.one", 7)
     emit(stage, "bad.two", 2)
     wait_until(lambda: stage.stats()["parked"] == 9, 20, "they are parked")
-    stage.pg.execute("SELECT outbox.skip('default', max(id), 'test') FROM outbox.parked WHERE event_type = 'bad.one'")
+    stage.pg.execute("SELECT outbox.skip_event('relay', 'default', event_id::text, 'test')"
+                     "  FROM (SELECT event_id FROM outbox.parked WHERE event_type = 'bad.one' ORDER BY id DESC LIMIT 1) AS last")
     stage.pause()
     emit(stage, "good.one", 5)
     assert verify(stage) == {"good.one": (35, 30, 5, 0, 0), "bad.one": (7, 0, 0, 6, 1), "bad.two": (2, 0, 0, 2, 0)}
@@ -60,10 +61,10 @@ def test_what_was_captured_is_settled_pending_parked_or_dead_by_type(stage):
         assert len(stage.pg.execute("SELECT outbox.verify('default', %s, %s)", (since, until))) == found
 
     # Decisions and late deliveries move events from one column to another, and lose none.
-    stage.pg.execute("SELECT outbox.discard('default')")
+    stage.pg.execute("SELECT outbox.discard_dead('relay', 'default', older_than => '0')")
     assert verify(stage)["bad.one"] == (7, 1, 0, 6, 0)
     stage.broker.declare(stage.queue)
-    stage.pg.execute("SELECT outbox.resume('default')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     wait_until(lambda: stage.stats()["parked"] == stage.stats()["backlog"] == 0, 30, "all are out")
     assert verify(stage) == {"good.one": (35, 35, 0, 0, 0), "bad.one": (7, 7, 0, 0, 0), "bad.two": (2, 2, 0, 0, 0)}
 
@@ -105,7 +106,7 @@ def test_it_agrees_at_any_moment_while_writers_write_lanes_and_filters_change_an
     finally:
         writers.stop()
     for relay in ("default", "second"):
-        stage.pg.execute("CALL outbox.drain(%s, '10 minutes')", (relay,))
+        stage.pg.execute("CALL outbox.drain_destination('relay', %s, '10 minutes')", (relay,))
         # What the filter leaves out is drained from the start, and settled when the lane has passed it.
         wait_until(lambda: all(row[2:] == (0, 0, 0) for row in verify(stage, relay).values()), 60, "nothing waits")
 

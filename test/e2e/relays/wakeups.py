@@ -86,7 +86,7 @@ def test_a_waiting_client_is_woken_after_a_change_of_lanes(pg):
             received = client.start_waiting(pg)
             pg.execute("SELECT outbox.emit('t', '{}', 'thing', %s)", (key,))
             assert received.result(8) == [(key, None)]      # the keeper would find it within 10 s
-            client.ack()
+            client.ack_all()
 
 
 def test_a_replay_of_one_key_waits_for_no_other_lane(pg):

@@ -150,7 +150,7 @@ def test_only_members_of_the_consumer_receive_and_none_of_their_code_runs_as_the
         with suppress(psycopg.errors.InsufficientPrivilege), pg.connect(user=actor) as session:
             session.execute("SET search_path = bob, pg_catalog; SET jit = on; BEGIN")
             (event_id,), = session.execute("SELECT event_id FROM outbox.receive('c', wait => '30 s')")
-            session.execute("SELECT outbox.nack('c', %s, 'it broke')", (event_id,))
+            session.execute("SELECT outbox.ack_events('c', NULL, %s, 'it broke')", (event_id,))
             assert session.execute("SELECT current_user::text, current_setting('jit')").fetchall() == [(actor, "on")]
             session.execute("ROLLBACK")
             allowed.add(actor)
