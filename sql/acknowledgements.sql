@@ -1,4 +1,4 @@
--- outbox.ack_events(), and the warnings of ack() and nack().
+-- outbox.ack_events(), and the batches that a statement gets if it can hide or reorder events.
 CREATE EXTENSION outbox_relay;
 CREATE FUNCTION pg_temp.id(n bigint) RETURNS uuid LANGUAGE sql RETURN lpad(n::text, 32, '0')::uuid;
 CREATE FUNCTION pg_temp.next() RETURNS text LANGUAGE sql AS $$
@@ -16,40 +16,37 @@ SELECT FROM outbox.create_relay('c', jsonb_build_object('consumer', current_user
 SELECT count(outbox.emit('named', to_jsonb(n), 'thing', key, event_id => pg_temp.id(n)))
   FROM unnest('{a, b, a, c}'::text[]) WITH ORDINALITY AS e (key, n);
 \set events 'outbox.receive(''c'', wait => ''60 s'')'
-\set ack 'SELECT outbox.ack(''c''); ROLLBACK;'
+-- The number of events that clients have received since the last call.
+CREATE TEMP SEQUENCE counted MINVALUE 0;
+CREATE FUNCTION pg_temp.received() RETURNS bigint LANGUAGE sql AS $$
+    SELECT -last_value + setval('counted', published) FROM counted, outbox.stats() WHERE relay = 'c'
+$$;
+\set count 'ROLLBACK; SELECT pg_temp.received();'
 
--- ack() is quiet if the client has seen all events in order.
-BEGIN; SELECT FROM :events; :ack
-BEGIN; SELECT FROM :events LIMIT 9; :ack
-BEGIN; SELECT FROM :events WITH ORDINALITY ORDER BY ordinality; :ack
-BEGIN; WITH e AS (SELECT payload, id FROM :events) SELECT FROM e ORDER BY id; :ack
-BEGIN; SELECT FROM :events AS e, lower(e.entity_id); :ack
-BEGIN; INSERT INTO thing SELECT entity_id FROM :events; :ack
-BEGIN; SELECT pg_temp.next(); :ack
-BEGIN; DECLARE batch CURSOR FOR SELECT FROM :events; FETCH 2 batch; FETCH 2 batch; :ack
-BEGIN; SELECT (SELECT name FROM thing WHERE name = entity_id LIMIT 1) FROM :events; :ack
+-- A statement that shows its events in order gets the whole batch, even if it stops early.
+BEGIN; SELECT FROM :events; :count
+BEGIN; SELECT FROM :events LIMIT 1; :count
+BEGIN; SELECT FROM :events WITH ORDINALITY ORDER BY ordinality; :count
+BEGIN; WITH e AS (SELECT payload, id FROM :events) SELECT FROM e ORDER BY id; :count
+BEGIN; SELECT FROM :events AS e, lower(e.entity_id); :count
+BEGIN; INSERT INTO thing SELECT entity_id FROM :events; :count
+BEGIN; SELECT pg_temp.next(); :count
+BEGIN; DECLARE batch CURSOR FOR SELECT FROM :events; FETCH 3 batch; CLOSE batch; :count
+BEGIN; SELECT (SELECT name FROM thing WHERE name = entity_id LIMIT 1) FROM :events; :count
+BEGIN; DO $$ DECLARE e record; BEGIN SELECT * INTO e FROM outbox.receive('c', wait => '60 s'); END $$; :count
 
--- Otherwise it warns.
-BEGIN; SELECT FROM :events JOIN thing ON name = entity_id; :ack
-BEGIN; SELECT FROM :events LIMIT 1; :ack
-BEGIN; SELECT FROM :events ORDER BY id DESC; :ack
-BEGIN; DECLARE batch CURSOR FOR SELECT FROM :events; FETCH 3 batch; CLOSE batch; :ack
-\set VERBOSITY terse
-BEGIN; WITH e AS (SELECT * FROM :events) SELECT FROM e WHERE entity_id = 'a'; :ack
-BEGIN; SELECT FROM (SELECT :events AS e) AS s WHERE (e).entity_id = 'a'; :ack
-BEGIN; SELECT count(*) FILTER (WHERE entity_id = 'a') FROM :events; :ack
-BEGIN; SELECT generate_series(4, payload::text::integer) FROM :events; :ack
-BEGIN; SELECT ARRAY(SELECT entity_id FROM :events OFFSET 1); :ack
-BEGIN; DO $$ DECLARE e record; BEGIN SELECT * INTO e FROM outbox.receive('c', wait => '60 s'); END $$; :ack
-BEGIN; SELECT FROM :events WHERE entity_id = 'b'; SELECT outbox.nack('c', pg_temp.id(2), 'broke'); ROLLBACK;
-\set VERBOSITY default
-
--- nack() covers nothing that a LIMIT has cut off, and needs no message.
-BEGIN; SELECT FROM :events LIMIT 2; SELECT outbox.nack('c', pg_temp.id(2), NULL); TABLE failures; ROLLBACK;
-
--- A query that reorders a key fails once. From then on, it gets one event of each key.
-BEGIN; SELECT payload FROM :events ORDER BY id DESC; SELECT pg_temp.ack('{4, 3, 2, 1}'); ROLLBACK;
+-- One that can hide or reorder them gets one event of each key, from its first batch on.
+BEGIN; SELECT FROM :events JOIN thing ON name = entity_id; :count
+BEGIN; SELECT FROM :events ORDER BY id DESC; :count
+BEGIN; WITH e AS (SELECT * FROM :events) SELECT FROM e WHERE entity_id = 'a'; :count
+BEGIN; SELECT FROM (SELECT :events AS e) AS s WHERE (e).entity_id = 'a'; :count
+BEGIN; SELECT count(*) FILTER (WHERE entity_id = 'a') FROM :events; :count
+BEGIN; SELECT generate_series(4, payload::text::integer) FROM :events; :count
+BEGIN; SELECT ARRAY(SELECT entity_id FROM :events OFFSET 1); :count
 BEGIN; SELECT payload FROM :events ORDER BY id DESC; SELECT pg_temp.ack('{4, 2, 1}'); SELECT pg_temp.next(); ROLLBACK;
+
+-- What a LIMIT has cut off comes again. A failure needs no message.
+BEGIN; SELECT FROM :events LIMIT 2; SELECT pg_temp.ack('{1}', 2); SELECT pg_temp.next(); TABLE failures; ROLLBACK;
 
 -- A join with no rows does not call receive().
 BEGIN; SELECT FROM :events JOIN thing ON false; SELECT pg_temp.ack('{}'); COMMIT;
@@ -73,7 +70,7 @@ ROLLBACK;
 \set ON_ERROR_ROLLBACK off
 
 -- After an error of order, any query gets one event of each key, until it acknowledges them all.
-BEGIN; SELECT pg_temp.next(); :ack
+BEGIN; SELECT pg_temp.next(); SELECT pg_temp.ack('{1, 2, 4}'); ROLLBACK;
 
 -- A failure acknowledges only the named events.
 BEGIN; SELECT FROM :events; SELECT pg_temp.ack('{4}', 2, 'broke'); SELECT pg_temp.next(); TABLE failures; ROLLBACK;
@@ -95,7 +92,7 @@ TABLE failures;
 :hide_all
 SELECT FROM outbox.emit('named', '5', 'thing', 'd');
 :hide_all
-SELECT pg_temp.next(), outbox.ack('c');
+SELECT outbox.ack_events('c', array_agg(event_id)), string_agg(entity_id || payload, ' ') FROM :events;
 
 SELECT outbox.discard_dead('relay', 'c', older_than => '0');
 SELECT outbox.drop_relay('c');

@@ -31,14 +31,14 @@ SELECT outbox.lane_of(r.relay_id, 1, event_type, 'order', '1', NULL, 'USER') AS 
   FROM outbox.relay r, (VALUES ('order.paid'), ('order.draft'), ('invoice.paid')) AS e (event_type) WHERE r.name = 'search';
 SELECT outbox.lane_of(0, 1, 'order.paid', 'order', '1', NULL, 'USER') AS of_no_relay;
 
-SELECT outbox.pause('search', 'to see');
+SELECT outbox.pause_destination('relay', 'search', 'to see');
 SELECT paused, paused_at IS NOT NULL AS says_when, paused_by = session_user AS by_me, pause_reason, resumed_at FROM outbox.relay WHERE name = 'search';
 SELECT relay, lane, state, detail LIKE 'by %: to see' AS says_why, since IS NOT NULL AS says_since FROM outbox.stats() WHERE relay = 'search';
-SELECT outbox.resume('search');
+SELECT outbox.resume_destination('relay', 'search');
 -- Who paused it, and why, is kept with who ended that.
 SELECT paused, paused_by = session_user AS by_me, pause_reason, resumed_at >= paused_at AS resumed, resumed_by = session_user AS resumed_by_me
   FROM outbox.relay WHERE name = 'search';
-SELECT outbox.pause('search');
+SELECT outbox.pause_destination('relay', 'search');
 SELECT paused, pause_reason, resumed_at, resumed_by FROM outbox.relay WHERE name = 'search';
 
 SET LOCAL client_min_messages = error; -- the pending events are those of the earlier tests
@@ -59,8 +59,8 @@ SELECT pg_temp.try($$SELECT outbox.create_relay('a', '{"start": "infinity"}')$$)
 SELECT pg_temp.try($$SELECT outbox.create_relay('a', '{"start": "2999-01-01"}')$$);
 SELECT pg_temp.try($$SELECT outbox.create_relay('a', '{"start": 1}')$$);
 SELECT pg_temp.try($$SELECT outbox.alter_relay('default', '{"start": "now"}')$$);
-SELECT pg_temp.try($$SELECT outbox.pause('nobody')$$);
-SELECT pg_temp.try($$SELECT outbox.resume('nobody')$$);
+SELECT pg_temp.try($$SELECT outbox.pause_destination('relay', 'nobody')$$);
+SELECT pg_temp.try($$SELECT outbox.resume_destination('relay', 'nobody')$$);
 SELECT pg_temp.try($$SELECT outbox.drop_relay('nobody')$$);
-SELECT pg_temp.try($$SELECT outbox.pause(NULL)$$);
+SELECT pg_temp.try($$SELECT outbox.pause_destination('relay', NULL)$$);
 SELECT count(*) FROM outbox.relay WHERE name <> 'default';

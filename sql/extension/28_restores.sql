@@ -48,7 +48,7 @@ $$;
 COMMENT ON FUNCTION outbox.end_restore_pause IS 'Internal. Removes a row from outbox.paused_by_restore.';
 
 -- A test copy may try one destination, and must not write to the original's archive then. So the archive of a dump starts with
--- the last destination, which is how version 1.5 moves a database, and that of a physical backup only with outbox.archive_to().
+-- the last destination, when the database has evidently moved, and that of a physical backup only with outbox.archive_to().
 CREATE OR REPLACE FUNCTION outbox.begin_resume(kind text, name text) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

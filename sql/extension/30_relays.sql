@@ -13,7 +13,6 @@ CREATE OR REPLACE FUNCTION outbox.guard_handler_role() RETURNS trigger
 COMMENT ON FUNCTION outbox.guard_handler_role IS
     'Internal. Trigger function: raises insufficient_privilege unless the current user can SET ROLE to the role of the handler.';
 
--- The library has to serve older catalogs too, and uses is_kind() in src/relay/store/relay_table.cpp instead.
 CREATE OR REPLACE FUNCTION outbox.relay_kind(options jsonb) RETURNS text
     LANGUAGE sql IMMUTABLE STRICT
     RETURN CASE WHEN options ? 'handler' THEN 'handler' WHEN options ? 'webhooks' THEN 'webhooks'
@@ -57,19 +56,17 @@ COMMENT ON FUNCTION outbox.drop_relay IS
     'Removes a relay at commit. It never delivers its pending events, but other relays still get them. Errors: undefined_object, '
     'object_in_use if it has parked or dead events.';
 
-CREATE OR REPLACE FUNCTION outbox.pause(name text, reason text DEFAULT NULL) RETURNS void
+CREATE OR REPLACE FUNCTION outbox.pause_relay(name text, reason text) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_pause';
-COMMENT ON FUNCTION outbox.pause IS
-    'Older form of outbox.pause_destination(). Pauses a relay at commit. Its lanes wait for outstanding confirms and exit, and '
-    'events wait in the log. outbox.stats() shows who paused it, when and why. Errors: undefined_object.';
+    AS 'MODULE_PATHNAME', 'outbox_pause_relay';
+COMMENT ON FUNCTION outbox.pause_relay IS
+    'Internal. Pauses a relay at commit. Its lanes wait for outstanding confirms and exit, and events wait in the log.';
 
-CREATE OR REPLACE FUNCTION outbox.resume(name text) RETURNS void
+CREATE OR REPLACE FUNCTION outbox.resume_relay(name text) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_resume';
-COMMENT ON FUNCTION outbox.resume IS
-    'Older form of outbox.resume_destination(). Resumes a relay that was paused manually or by a restore. outbox.relay records '
-    'who resumed it and when. Errors: undefined_object.';
+    AS 'MODULE_PATHNAME', 'outbox_resume_relay';
+COMMENT ON FUNCTION outbox.resume_relay IS
+    'Internal. Resumes a relay that was paused manually or by a restore. outbox.relay records who resumed it and when.';
 
 CREATE OR REPLACE FUNCTION outbox.declare_queue(relay text, queue text, options jsonb DEFAULT '{}') RETURNS jsonb
     LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -132,12 +129,3 @@ CREATE OR REPLACE FUNCTION outbox.unsettled(
 COMMENT ON FUNCTION outbox.unsettled IS
     'Internal. Counts, by event type, the events in the snapshot that the relay has not settled. It stops counting at the given '
     'limit. Used by outbox.drain_destination().';
-
--- Without a SET clause: a procedure that has one cannot end its transactions.
-CREATE OR REPLACE PROCEDURE outbox.drain(relay text, timeout interval DEFAULT '1 minute')
-    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_drain';
-COMMENT ON PROCEDURE outbox.drain IS
-    'Older form of outbox.drain_destination(). Waits until the relay has settled every event that was committed before the '
-    'call. Parked and dead events count as settled. It holds no snapshot while it waits. Errors: '
-    'object_not_in_prerequisite_state on timeout, active_sql_transaction inside a transaction block or function, '
-    'undefined_object, null_value_not_allowed.';

@@ -22,37 +22,35 @@ COMMENT ON VIEW outbox.blocked_keys IS
     'The ordering keys that wait for a parked event, or for a dead one that blocks. Each row has the blocking event and the '
     'number of events behind it.';
 
-CREATE OR REPLACE FUNCTION outbox.retry(relay text) RETURNS bigint
+-- The next four functions lock the relay's parked events until the transaction ends, so that no lane sends or changes them
+-- meanwhile. A skipped event must keep its row until the relay has passed it in the log, or it would be sent from there.
+CREATE OR REPLACE FUNCTION outbox.retry_relay_events(relay text) RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_retry';
-COMMENT ON FUNCTION outbox.retry IS
-    'Older form of outbox.retry_now(). Makes the parked events of a relay due now. For each unroutable routing key, one event '
-    'is tried first. Returns their number, excluding events that wait behind another. Errors: undefined_object.';
+    AS 'MODULE_PATHNAME', 'outbox_retry_relay_events';
+COMMENT ON FUNCTION outbox.retry_relay_events IS
+    'Internal. Makes the parked events of a relay due now. For each unroutable routing key, one event is tried first. Returns '
+    'their number, excluding events that wait behind another.';
 
-CREATE OR REPLACE FUNCTION outbox.redrive(relay text, id bigint DEFAULT NULL) RETURNS bigint
+CREATE OR REPLACE FUNCTION outbox.resend_relay_events(relay text, id bigint) RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_redrive';
-COMMENT ON FUNCTION outbox.redrive IS
-    'Older form of outbox.resend(). Resends one dead event of a relay, or all except skipped ones, with fresh attempts. Returns '
-    'their number. Errors: undefined_object, object_not_in_prerequisite_state if the event is not dead, or if it was skipped '
-    'and the relay has not passed it in the log.';
+    AS 'MODULE_PATHNAME', 'outbox_resend_relay_events';
+COMMENT ON FUNCTION outbox.resend_relay_events IS
+    'Internal. Resends one dead event of a relay, or with null all except skipped ones, and returns their number. Errors: '
+    'object_not_in_prerequisite_state if that event was skipped and the relay has not passed it in the log.';
 
-CREATE OR REPLACE FUNCTION outbox.discard(relay text, id bigint DEFAULT NULL, reason text DEFAULT NULL, older_than interval DEFAULT NULL) RETURNS bigint
+CREATE OR REPLACE FUNCTION outbox.discard_relay_events(relay text, id bigint, reason text, older_than interval) RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_discard';
-COMMENT ON FUNCTION outbox.discard IS
-    'Older form of outbox.discard_dead(). Deletes all dead events of a relay, or the parked or dead event with that id. '
-    'older_than selects events that have been in their state for longer. Logs the caller and reason, and returns their number. '
-    'Errors: undefined_object, object_not_in_prerequisite_state if there is no such event, or if it was skipped and the relay '
-    'has not passed it in the log.';
+    AS 'MODULE_PATHNAME', 'outbox_discard_relay_events';
+COMMENT ON FUNCTION outbox.discard_relay_events IS
+    'Internal. Deletes one parked or dead event of a relay, or with null those that have been dead for longer than older_than. '
+    'Logs the caller and reason, and returns their number. Errors: those of outbox.resend_relay_events().';
 
-CREATE OR REPLACE FUNCTION outbox.skip(relay text, id bigint, reason text) RETURNS void
+CREATE OR REPLACE FUNCTION outbox.skip_relay_event(relay text, id bigint, reason text) RETURNS boolean
     LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_skip';
-COMMENT ON FUNCTION outbox.skip IS
-    'Older form of outbox.skip_event(). Marks a pending or parked event as dead, and releases its key. A message that is '
-    'already in flight may still arrive. Errors: undefined_object, null_value_not_allowed, object_not_in_prerequisite_state if '
-    'the event is already delivered or dead.';
+    AS 'MODULE_PATHNAME', 'outbox_skip_relay_event';
+COMMENT ON FUNCTION outbox.skip_relay_event IS
+    'Internal. Marks a pending or parked event as dead, releases its key, and logs the caller and reason. Returns false if the '
+    'event is already delivered or dead.';
 
 -- A new argument of outbox.drop_relay() would make grants by its name ambiguous.
 CREATE OR REPLACE FUNCTION outbox.force_drop_relay(name text) RETURNS bigint
@@ -64,7 +62,7 @@ BEGIN
         RAISE null_value_not_allowed USING MESSAGE = 'name must not be null', HINT = 'outbox.destinations lists the relays.';
     END IF;
     -- This call is made for its locks: until the commit, no lane can park another event.
-    PERFORM outbox.retry(name);
+    PERFORM outbox.retry_relay_events(name);
     DELETE FROM outbox.parked AS p USING outbox.relay AS r WHERE p.relay_id = r.relay_id AND r.name = $1;
     GET DIAGNOSTICS deleted = ROW_COUNT;
     PERFORM outbox.drop_relay(name);

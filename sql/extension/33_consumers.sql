@@ -19,18 +19,3 @@ COMMENT ON FUNCTION outbox.ack_events IS
     'come again. An error without a failed event postpones them. It takes effect at commit. Errors: '
     'object_not_in_prerequisite_state if this transaction has no open batch, undefined_object for an event that is not in it, '
     'invalid_parameter_value if an event overtakes an earlier one of its key, program_limit_exceeded.';
-
-CREATE OR REPLACE FUNCTION outbox.ack(relay text) RETURNS integer
-    LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_ack';
-COMMENT ON FUNCTION outbox.ack IS
-    'Acknowledges the whole batch, including events that the client has not seen, and returns their number. Prefer '
-    'outbox.ack_events(). Errors: object_not_in_prerequisite_state if this transaction has no open batch.';
-
-CREATE OR REPLACE FUNCTION outbox.nack(relay text, event_id uuid, error text) RETURNS integer
-    LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_nack';
-COMMENT ON FUNCTION outbox.nack IS
-    'Ends the batch at an event that has failed, and parks that event for a retry. Acknowledges the events before it, and '
-    'returns their number. Those after it come again. Prefer outbox.ack_events(), which acknowledges only what it names. '
-    'Errors: those of outbox.ack(), and undefined_object.';

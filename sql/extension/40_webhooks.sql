@@ -156,23 +156,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox.drop_webhook IS 'Removes a webhook with its pending and dead deliveries.';
 
-CREATE OR REPLACE FUNCTION outbox.pause_webhook(name text, reason text DEFAULT NULL) RETURNS void
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.lock_webhook($1);
-    UPDATE outbox.webhook SET paused_at = clock_timestamp(), pause_reason = $2 WHERE name = $1;
-$$;
-COMMENT ON FUNCTION outbox.pause_webhook IS
-    'Older form of outbox.pause_destination(). Stops sending. Deliveries collect up to max_backlog, and further events wait in '
-    'the log.';
-
-CREATE OR REPLACE FUNCTION outbox.resume_webhook(name text) RETURNS void
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.lock_webhook($1, retry => true), outbox.start_webhooks(), outbox.begin_resume('webhook', $1);
-    UPDATE outbox.webhook SET paused_at = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation) WHERE name = $1;
-$$;
-COMMENT ON FUNCTION outbox.resume_webhook IS
-    'Older form of outbox.resume_destination(). Resumes a paused, restored or disabled webhook, and retries its backlog now.';
-
 CREATE OR REPLACE FUNCTION outbox.rotate_webhook_secret(name text, overlap interval DEFAULT '1 day') RETURNS jsonb
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT outbox.lock_webhook($1);
@@ -231,21 +214,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox.discard_deliveries IS
     'Internal. Deletes dead deliveries of a webhook, records them for traces, and returns their number. A null event or job means any.';
-
-CREATE OR REPLACE FUNCTION outbox.redrive_webhook(name text) RETURNS bigint
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.revive_deliveries(outbox.lock_webhook($1, retry => true), NULL);
-$$;
-COMMENT ON FUNCTION outbox.redrive_webhook IS
-    'Older form of outbox.resend(). Resends the dead deliveries of a webhook and retries its backlog now. Returns the number of '
-    'dead ones.';
-
-CREATE OR REPLACE FUNCTION outbox.discard_webhook(name text) RETURNS bigint
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.discard_deliveries(outbox.lock_webhook($1), NULL, 'infinity', NULL);
-$$;
-COMMENT ON FUNCTION outbox.discard_webhook IS
-    'Older form of outbox.discard_dead(). Deletes the dead deliveries of a webhook. Returns their number.';
 
 -- A URL can have secrets anywhere but in its host. With a volatile function such as clock_timestamp(), every join with this
 -- view would compute all of its rows.

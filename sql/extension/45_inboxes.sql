@@ -39,39 +39,6 @@ END
 $$;
 COMMENT ON FUNCTION outbox.drop_inbox IS 'Removes an inbox and its deduplication IDs, but not its queue. Errors: object_in_use.';
 
-CREATE OR REPLACE FUNCTION outbox.pause_inbox(name text, reason text DEFAULT NULL) RETURNS void
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.lock_inbox($1);
-    UPDATE outbox.inbox SET paused_at = clock_timestamp(), paused_by = session_user, pause_reason = $2 WHERE name = $1;
-$$;
-COMMENT ON FUNCTION outbox.pause_inbox IS
-    'Older form of outbox.pause_destination(). Stops an inbox. Messages wait in its queue.';
-
-CREATE OR REPLACE FUNCTION outbox.resume_inbox(name text) RETURNS void
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.lock_inbox($1), outbox.begin_resume('inbox', $1);
-    UPDATE outbox.inbox SET paused_at = NULL, resumed_by = session_user, log_id = (SELECT log_id FROM outbox.installation) WHERE name = $1;
-$$;
-COMMENT ON FUNCTION outbox.resume_inbox IS
-    'Older form of outbox.resume_destination(). Resumes an inbox that was paused manually or by a restore.';
-
-CREATE OR REPLACE FUNCTION outbox.redrive_inbox(name text, id bigint DEFAULT NULL) RETURNS bigint
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    target integer := outbox.lock_inbox(name);
-    events bigint;
-BEGIN
-    -- The worker schedules the oldest event of each key.
-    UPDATE outbox.inbox_parked AS p SET state = 'parked', skipped = false, attempts = 0, next_attempt_at = NULL
-     WHERE inbox_id = target AND attempts > 0 AND p.id = coalesce($2, p.id);
-    GET DIAGNOSTICS events = ROW_COUNT;
-    RETURN events;
-END
-$$;
-COMMENT ON FUNCTION outbox.redrive_inbox IS
-    'Older form of outbox.resend(). Retries the failed events of an inbox now, dead or parked, or the one with that id. Returns '
-    'their number.';
-
 CREATE OR REPLACE FUNCTION outbox.discard_parked(inbox_id integer, ids bigint[]) RETURNS bigint
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH gone AS (DELETE FROM outbox.inbox_parked AS p WHERE p.inbox_id = $1 AND id = ANY ($2) RETURNING message_id),
@@ -80,19 +47,3 @@ CREATE OR REPLACE FUNCTION outbox.discard_parked(inbox_id integer, ids bigint[])
     SELECT count(*) FROM gone
 $$;
 COMMENT ON FUNCTION outbox.discard_parked IS 'Internal. Deletes these events of an inbox, records that for traces, and returns their number.';
-
-CREATE OR REPLACE FUNCTION outbox.discard_inbox(name text, id bigint DEFAULT NULL) RETURNS bigint
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    target integer := outbox.lock_inbox(name);
-    events bigint;
-BEGIN
-    events := outbox.discard_parked(target, ARRAY(SELECT p.id FROM outbox.inbox_parked AS p
-                                                   WHERE inbox_id = target AND coalesce(p.id = $2, state = 'dead')));
-    RAISE LOG 'outbox_relay: % events of inbox "%" were discarded by %', events, name, session_user;
-    RETURN events;
-END
-$$;
-COMMENT ON FUNCTION outbox.discard_inbox IS
-    'Older form of outbox.discard_dead(). Deletes the dead letters of an inbox, or the event with that id. Returns their '
-    'number.';

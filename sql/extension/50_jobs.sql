@@ -24,7 +24,8 @@ BEGIN
     was_running := FOUND;
     UPDATE outbox.job AS j SET dismissed_at = clock_timestamp() WHERE j.job_id = $1 AND state = 'failed';
     -- Live events of the same keys wait behind these.
-    PERFORM outbox.discard(name, id, format('job %s was cancelled', $1)) FROM outbox.parked JOIN outbox.relay USING (relay_id)
+    PERFORM outbox.discard_relay_events(name, id, format('job %s was cancelled', $1), NULL)
+       FROM outbox.parked JOIN outbox.relay USING (relay_id)
       WHERE $1::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') AND reason <> 'skipped';
     PERFORM outbox.discard_deliveries(outbox.lock_webhook(w.name), NULL, 'infinity', $1)
        FROM outbox.webhook AS w JOIN outbox.job AS j USING (webhook_id) WHERE j.job_id = $1;

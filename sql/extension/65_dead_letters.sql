@@ -184,9 +184,9 @@ BEGIN
         RAISE feature_not_supported USING MESSAGE = 'the dead letters of a pull cannot be resent', DETAIL = 'They are rows that make no valid event.',
               HINT = 'Insert corrected rows at the source, and delete these with outbox.discard_dead().';
     ELSIF kind = 'relay' AND event_id IS NULL THEN
-        letters := outbox.redrive(name);
+        letters := outbox.resend_relay_events(name, NULL);
     ELSIF kind = 'relay' THEN
-        SELECT count(outbox.redrive($2, p.id)) INTO letters
+        SELECT coalesce(sum(outbox.resend_relay_events($2, p.id)), 0) INTO letters
           FROM outbox.parked AS p WHERE p.relay_id + 0 = destination AND p.state = 'dead' AND p.event_id = only_event;
     ELSIF kind = 'webhook' THEN
         letters := outbox.revive_deliveries(destination, only_event);
@@ -210,7 +210,6 @@ COMMENT ON FUNCTION outbox.resend IS
     'Resends the dead letters of a relay, webhook or inbox with fresh attempts: those of one event, or all but skipped ones. '
     'Returns their number. Errors: undefined_object, invalid_parameter_value, feature_not_supported for a pull.';
 
--- outbox.discard() is the released function for relays. A second signature would make grants by its name ambiguous.
 CREATE OR REPLACE FUNCTION outbox.discard_dead(kind text, name text, event_id text DEFAULT NULL, reason text DEFAULT NULL, older_than interval DEFAULT NULL)
     RETURNS bigint
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_custom_plan AS $$
@@ -229,9 +228,9 @@ BEGIN
         RAISE invalid_parameter_value USING MESSAGE = 'older_than must not be negative', HINT = 'Use an age, such as ''30 days''.';
     END IF;
     IF kind = 'relay' AND event_id IS NULL THEN
-        letters := outbox.discard(name, NULL, reason, older_than);
+        letters := outbox.discard_relay_events(name, NULL, reason, older_than);
     ELSIF kind = 'relay' THEN
-        SELECT count(outbox.discard($2, p.id, $4)) INTO letters
+        SELECT coalesce(sum(outbox.discard_relay_events($2, p.id, $4, NULL)), 0) INTO letters
           FROM outbox.parked AS p WHERE p.relay_id + 0 = destination AND p.state = 'dead' AND p.event_id = only_event AND p.since < cutoff;
     ELSE
         IF kind = 'webhook' THEN

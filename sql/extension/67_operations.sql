@@ -1,7 +1,5 @@
 
--- One set of calls for all kinds of destination. They have new names, because an overload of outbox.pause() or outbox.drain()
--- would capture existing calls and make grants by name ambiguous. They only change rows, so no handler or transform runs with
--- their rights.
+-- One set of calls for all kinds of destination. They only change rows, so no handler or transform runs with their rights.
 
 CREATE OR REPLACE FUNCTION outbox.pause_destination(kind text, name text, reason text DEFAULT NULL) RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -14,14 +12,15 @@ BEGIN
         END IF;
     END IF;
     CASE kind
-        WHEN 'relay' THEN PERFORM outbox.pause(name, reason);
+        WHEN 'relay' THEN PERFORM outbox.pause_relay(name, reason);
         WHEN 'webhook' THEN
-            PERFORM outbox.pause_webhook(name, reason);
+            UPDATE outbox.webhook AS w SET paused_at = clock_timestamp(), pause_reason = reason WHERE w.name = $2;
             IF (SELECT deferred > 0 FROM outbox.webhooks AS w WHERE w.name = $2) THEN
                 RAISE WARNING 'webhook "%" has deferred events, which are dropped if the log''s retention ends during the pause', name
                       USING HINT = 'Raise its max_backlog to store them.';
             END IF;
-        WHEN 'inbox' THEN PERFORM outbox.pause_inbox(name, reason);
+        WHEN 'inbox' THEN
+            UPDATE outbox.inbox AS i SET paused_at = clock_timestamp(), paused_by = session_user, pause_reason = reason WHERE i.name = $2;
         WHEN 'pull' THEN
             UPDATE outbox.pull SET paused_at = clock_timestamp(), paused_by = session_user, pause_reason = reason WHERE target::text = name;
             PERFORM outbox.wake_workers();
@@ -39,9 +38,16 @@ BEGIN
         RAISE NOTICE '% "%" was not paused', kind, name;
     END IF;
     CASE kind
-        WHEN 'relay' THEN PERFORM outbox.resume(name);
-        WHEN 'webhook' THEN PERFORM outbox.resume_webhook(name);
-        WHEN 'inbox' THEN PERFORM outbox.resume_inbox(name);
+        WHEN 'relay' THEN PERFORM outbox.resume_relay(name);
+        WHEN 'webhook' THEN
+            -- The retry also enables a disabled webhook.
+            PERFORM outbox.lock_webhook(name, retry => true), outbox.start_webhooks(), outbox.begin_resume(kind, name);
+            UPDATE outbox.webhook AS w SET paused_at = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation)
+             WHERE w.name = $2;
+        WHEN 'inbox' THEN
+            PERFORM outbox.begin_resume(kind, name);
+            UPDATE outbox.inbox AS i SET paused_at = NULL, resumed_by = session_user, log_id = (SELECT log_id FROM outbox.installation)
+             WHERE i.name = $2;
         WHEN 'pull' THEN
             PERFORM outbox.begin_resume(kind, name);
             UPDATE outbox.pull SET paused_at = NULL, paused_by = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation)
@@ -63,7 +69,7 @@ DECLARE
 BEGIN
     CASE kind
         WHEN 'relay' THEN
-            due := outbox.retry(name);
+            due := outbox.retry_relay_events(name);
         WHEN 'webhook' THEN
             INSERT INTO outbox.webhook_change (webhook_id, retry, retry_now) VALUES (destination, false, true);
             due := (SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = destination AND next_attempt_at IS NOT NULL);
@@ -111,13 +117,8 @@ BEGIN
             FOREACH number IN ARRAY coalesce((SELECT array_agg(id ORDER BY id) FROM outbox.parked AS p
                                                WHERE relay_id + 0 = destination AND p.event_id::text = event::text AND (state = 'parked' OR blocking)),
                                              outbox.numbers_in_log(event)) LOOP
-                BEGIN
-                    PERFORM outbox.skip(name, number, coalesce(reason, 'no reason was given')) WHERE NOT outbox.is_dormant(destination::integer);
-                    is_skipped := FOUND;
-                    EXIT;
-                EXCEPTION WHEN object_not_in_prerequisite_state THEN
-                    NULL;   -- it is delivered or dead
-                END;
+                EXIT WHEN is_skipped OR outbox.is_dormant(destination::integer);
+                is_skipped := outbox.skip_relay_event(name, number, coalesce(reason, 'no reason was given'));
             END LOOP;
         WHEN 'webhook' THEN
             -- Only the worker changes a pending delivery, so that no open transaction can stall it.
@@ -140,7 +141,7 @@ BEGIN
     END CASE;
     IF NOT is_skipped THEN
         RAISE WARNING '% "%" has no pending event %', kind, name, left(event_id, 100) USING HINT = 'outbox.trace_event() shows where an event is.';
-    ELSIF kind <> 'relay' THEN      -- outbox.skip() logs it
+    ELSIF kind <> 'relay' THEN      -- outbox.skip_relay_event() logs it
         RAISE LOG 'outbox_relay: event % of % "%" was skipped by %', event_id, kind, name, session_user
               USING DETAIL = coalesce(reason, 'No reason was given.');
     END IF;

@@ -62,8 +62,8 @@ $$;
 COMMENT ON FUNCTION outbox.apply_webhook_secrets IS
     'Internal. Sets the signing secrets that an entry of outbox.apply_config() has.';
 
--- Only the public functions change anything here, so an entry gets the same checks as a call. `old` and `new` are null
--- for an entry that is to be created or dropped.
+-- The public functions create, alter and drop everything here, so an entry gets the same checks as a call. `old` and `new` are
+-- null for an entry that is to be created or dropped.
 CREATE OR REPLACE FUNCTION outbox.apply_config_entry(section text, name text, old jsonb, new jsonb) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -72,7 +72,7 @@ DECLARE
     -- An option that the entry lacks returns to its default.
     changes CONSTANT jsonb := (SELECT coalesce(jsonb_object_agg(key, NULL), '{}') FROM jsonb_object_keys(old - no_options) AS key) || options;
     starts_paused CONSTANT boolean := old IS NULL AND new -> 'paused' NOT IN ('null', 'false', '"false"');
-    pause_reason CONSTANT text := nullif(nullif(new -> 'paused', 'true') #>> '{}', '');
+    reason CONSTANT text := nullif(nullif(new -> 'paused', 'true') #>> '{}', '');
     deleted bigint := 0;
 BEGIN
     CASE section
@@ -93,22 +93,22 @@ BEGIN
                       HINT = format('An entry lists all options. To remove the %s, use outbox.alter_relay().', outbox.relay_kind(old));
         END IF;
         -- As outbox.force_drop_relay() does, whose log line would also appear in a dry run.
-        PERFORM outbox.retry(name) WHERE new IS NULL;
+        PERFORM outbox.retry_relay_events(name) WHERE new IS NULL;
         DELETE FROM outbox.parked AS p USING outbox.relay AS r WHERE p.relay_id = r.relay_id AND r.name = $2 AND new IS NULL;
         GET DIAGNOSTICS deleted = ROW_COUNT;
         PERFORM outbox.drop_relay(name) WHERE new IS NULL;
         PERFORM outbox.create_relay(name, options) WHERE old IS NULL;
         PERFORM outbox.alter_relay(name, changes) WHERE options <> old - no_options;
-        PERFORM outbox.pause(name, pause_reason) WHERE starts_paused;
+        PERFORM outbox.pause_relay(name, reason) WHERE starts_paused;
     WHEN 'inboxes' THEN
         DELETE FROM outbox.inbox_parked AS p USING outbox.inbox AS i WHERE p.inbox_id = i.inbox_id AND i.name = $2 AND new IS NULL;
         GET DIAGNOSTICS deleted = ROW_COUNT;
         PERFORM outbox.drop_inbox(name) WHERE new IS NULL;
         PERFORM outbox.create_inbox(name, options) WHERE old IS NULL;
         PERFORM outbox.alter_inbox(name, changes) WHERE options <> old - no_options;
-        PERFORM outbox.pause_inbox(name, pause_reason) WHERE starts_paused;
+        PERFORM outbox.pause_destination('inbox', name, reason) WHERE starts_paused;
     WHEN 'pulls' THEN
-        PERFORM outbox.apply_pull_entry(name, new, starts_paused, pause_reason);
+        PERFORM outbox.apply_pull_entry(name, new, starts_paused, reason);
     WHEN 'webhooks' THEN
         IF new IS NOT NULL AND new ->> 'url' IS NULL THEN
             RAISE invalid_parameter_value USING MESSAGE = 'the webhook has no "url"', HINT = 'outbox.export_config(secrets => true) includes it.';
@@ -119,7 +119,8 @@ BEGIN
         PERFORM outbox.alter_webhook(name, CASE WHEN new -> 'url' = old -> 'url' THEN changes - 'url' ELSE changes END)
           WHERE options <> old - no_options;
         PERFORM outbox.apply_webhook_secrets(name, new);
-        PERFORM outbox.pause_webhook(name, pause_reason) WHERE starts_paused;
+        -- On a Citus coordinator, outbox.pause_destination() would warn of workers that do not have the new webhook yet.
+        UPDATE outbox.webhook AS w SET paused_at = clock_timestamp(), pause_reason = reason WHERE w.name = $2 AND starts_paused;
     END CASE;
     IF deleted > 0 THEN -- the functions that drop a destination warn of its other events
         RAISE WARNING 'dropping %."%" discards % parked or dead events', section, name, deleted;
@@ -167,7 +168,7 @@ CREATE OR REPLACE FUNCTION outbox.apply_config_to_default(paused jsonb) RETURNS 
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     relay CONSTANT outbox.relay := (SELECT r FROM outbox.relay AS r WHERE name = 'default');
-    -- A row from a dump of 1.2 has no guarded_at, so it is read as the update script reads it.
+    -- A row from an old dump has no guarded_at, so only paused_by can tell.
     is_guarded CONSTANT boolean := relay.paused AND coalesce(relay.guarded_at = relay.paused_at, relay.paused_by = 'the migration guard');
     is_untouched CONSTANT boolean := CASE WHEN relay.relay_id IS NULL THEN NOT EXISTS (SELECT FROM outbox.dropped_default)
                                           ELSE relay.options = '{}' AND relay.paused_at IS NULL AND relay.resumed_at IS NULL
@@ -175,10 +176,10 @@ DECLARE
 BEGIN
     UPDATE outbox.installation SET restored = false WHERE restored;
     IF paused NOT IN ('null', 'false', '"false"') AND (is_guarded OR is_untouched) THEN
-        PERFORM outbox.pause('default', nullif(nullif(paused, 'true') #>> '{}', ''));
+        PERFORM outbox.pause_relay('default', nullif(nullif(paused, 'true') #>> '{}', ''));
         RETURN 'paused';
     ELSIF is_guarded THEN
-        PERFORM outbox.resume('default');
+        PERFORM outbox.resume_relay('default');
         RETURN 'resumed';
     END IF;
     RETURN NULL;

@@ -13,7 +13,7 @@ CREATE OR REPLACE FUNCTION outbox.lost_trigger_problems() RETURNS SETOF outbox.p
                             WHERE tgrelid = target AND (tgfoid = 'outbox.capture'::regproc AND tgparentid <> 0
                                                         OR tgfoid = 'outbox.adopted_row'::regproc AND rule IS NOT NULL))
         UNION
-        -- A loss before version 1.4, or with the event triggers disabled, has no record. The trigger that is left shows it.
+        -- A loss that no event trigger has seen has no record. The trigger that is left shows it.
         SELECT target, '!outbox_capture' FROM present
          WHERE trigger_name = '!outbox_capture_truncate' AND target NOT IN (SELECT target FROM present WHERE is_for_rows)
         UNION

@@ -13,35 +13,6 @@ namespace outbox::consumer {
 
 namespace {
 
-// Why the client may not have seen a row that comes before one that it has seen. Null: it has.
-const char *cause_of_gaps(const PlanEffects &plan)
-{
-    if (plan.filters)
-        return "A join or a condition in the statement that called outbox.receive() can hide events.";
-    return plan.reorders ? "The statement that called outbox.receive() can reorder its events." : nullptr;
-}
-
-// Why the client may not have seen all events. Null: it has.
-const char *cause_of_unseen(const Statement &statement, std::size_t events)
-{
-    if (statement.plan.limits && statement.rows < events)
-        return "The statement that called outbox.receive() has a LIMIT.";
-    if (statement.has_unread_events(events))
-        return "The client has not fetched all rows of outbox.receive().";
-    return cause_of_gaps(statement.plan);
-}
-
-void warn_of_unseen(const char *function, const std::string &relay, std::size_t acknowledged, const char *cause)
-{
-    if (acknowledged > 0 && cause != nullptr)
-        pg::call([&] {
-            ereport(WARNING,
-                    errmsg("%s may acknowledge events of relay \"%s\" that were not handled", function, relay.c_str()),
-                    errdetail("%s", cause),
-                    errhint("Name the handled events with outbox.ack_events() instead (new in version 1.5)."));
-        });
-}
-
 // Retries are not reported again.
 void warn_of_left_out(const Batch &batch, const Outcome &outcome)
 {
@@ -77,29 +48,24 @@ void warn_of_skipped_call(const std::string &relay)
         });
 }
 
-std::size_t finish(const Batch &batch, const Outcome &outcome)
-{
-    end_receipt(batch.relay.name, outcome);
-    const std::size_t acknowledged = outcome.count(Fate::acknowledged);
-    if (acknowledged > 0 && acknowledged == batch.deliveries.size())
-        note_whole_acknowledgement(batch);
-    return acknowledged;
-}
-
 } // namespace
 
 std::size_t ack_events(const std::string &relay, const NamedEvents &named)
 {
     if (named.handled.empty() && !named.failed && !has_receipt(relay)) {
-        note_form(open_relay(relay), true);
+        note_acknowledgement(open_relay(relay));
         warn_of_skipped_call(relay);
         return 0;
     }
     const auto [batch, statement] = open_batch(relay);
-    note_form(batch.relay, true);
+    note_acknowledgement(batch.relay);
     const Outcome outcome = outcome_of_named(batch, statement, named);
     warn_of_left_out(batch, outcome);
-    return finish(batch, outcome);
+    end_receipt(relay, outcome);
+    const std::size_t acknowledged = outcome.count(Fate::acknowledged);
+    if (acknowledged > 0 && acknowledged == batch.deliveries.size())
+        note_whole_acknowledgement(batch);
+    return acknowledged;
 }
 
 void end_at_commit_if_hidden(const Batch &batch)
@@ -113,24 +79,6 @@ void end_at_commit_if_hidden(const Batch &batch)
     };
     if (ends_when_hidden(batch) && IsTransactionBlock())
         pg::call([&] { pg::before_commit(end_hidden_batches); });
-}
-
-std::size_t ack(const std::string &relay)
-{
-    const auto [batch, statement] = open_batch(relay);
-    const std::size_t events = batch.deliveries.size();
-    note_form(batch.relay, false);
-    warn_of_unseen("outbox.ack()", relay, events, cause_of_unseen(statement, events));
-    return finish(batch, outcome_of_prefix(batch, events));
-}
-
-std::size_t nack(const std::string &relay, std::string_view event_id, const std::string &utf8_error)
-{
-    const auto [batch, statement] = open_batch(relay);
-    const std::size_t place = place_in(batch, event_id);
-    note_form(batch.relay, false);
-    warn_of_unseen("outbox.nack()", relay, place, cause_of_gaps(statement.plan));
-    return finish(batch, outcome_of_prefix(batch, place, utf8_error));
 }
 
 } // namespace outbox::consumer

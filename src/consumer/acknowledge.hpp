@@ -1,14 +1,12 @@
-// The ways in which a client ends its batch, and what it is warned of. C++ regime.
+// How a client ends its batch, and what it is warned of. C++ regime.
 #pragma once
 
 #include "consumer/outcome.hpp"
 
 namespace outbox::consumer {
 
-// Each returns the number of acknowledged events. Throws pg::Error.
+// Returns the number of acknowledged events. Throws pg::Error.
 std::size_t ack_events(const std::string &relay, const NamedEvents &named);
-std::size_t ack(const std::string &relay);
-std::size_t nack(const std::string &relay, std::string_view event_id, const std::string &utf8_error);
 
 // A client that gets no rows has no reason to acknowledge anything, so events that its query hides would stall the
 // lane. The commit of its transaction block therefore counts as an empty ack_events(). Call this for each new batch.

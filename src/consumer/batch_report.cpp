@@ -2,7 +2,6 @@
 
 #include "base/handler_error.hpp"
 #include "pg/guard.hpp"
-#include "pg/verbs.hpp"
 #include "relay/store/parked_table.hpp"
 #include "stats/lane_stats.hpp"
 
@@ -28,10 +27,9 @@ std::string fit_to_last_error(const std::string &text)
 
 void log_dead(const Batch &batch, const std::string &problem)
 {
-    const std::string hint = pg::hint_for_dead_letters();
     pg::call([&] {
         ereport(LOG, errmsg("outbox_relay: relay %s/%d: %s", batch.relay.name.c_str(), batch.lane, problem.c_str()),
-                errhint("%s", hint.c_str()), errhidestmt(true));
+                errhint("%s", relay::dead_letters_hint), errhidestmt(true));
     });
 }
 

@@ -1,4 +1,4 @@
-// outbox.receive() and its acknowledgements. Any role may call them, because the relay names the role that it serves.
+// outbox.receive() and outbox.ack_events(). Any role may call them, because the relay names the role that it serves.
 #include "base/handler_error.hpp"
 #include "consumer/acknowledge.hpp"
 #include "consumer/receive.hpp"
@@ -27,8 +27,6 @@ extern "C" {
 
 OUTBOX_SQL_FUNCTION(outbox_receive)
 OUTBOX_SQL_FUNCTION(outbox_ack_events)
-OUTBOX_SQL_FUNCTION(outbox_ack)
-OUTBOX_SQL_FUNCTION(outbox_nack)
 
 namespace outbox::consumer {
 
@@ -203,24 +201,5 @@ Datum outbox_ack_events(PG_FUNCTION_ARGS)
         if (named.failed || !PG_ARGISNULL(3))
             named.error = consumer::error_argument(fcinfo, 3);
         return consumer::ack_events(pg::text_argument(fcinfo, 0), named);
-    })));
-}
-
-Datum outbox_ack(PG_FUNCTION_ARGS)
-{
-    using namespace outbox;
-    pg::require_preload();
-    pg::require_arguments(fcinfo, {"relay"});
-    PG_RETURN_INT32(static_cast<int32>(pg::entry([&] { return consumer::ack(pg::text_argument(fcinfo, 0)); })));
-}
-
-Datum outbox_nack(PG_FUNCTION_ARGS)
-{
-    using namespace outbox;
-    pg::require_preload();
-    pg::require_arguments(fcinfo, {"relay", "event_id"});
-    PG_RETURN_INT32(static_cast<int32>(pg::entry([&] {
-        return consumer::nack(pg::text_argument(fcinfo, 0), consumer::text_of(*PG_GETARG_UUID_P(1)),
-                              consumer::error_argument(fcinfo, 2));
     })));
 }

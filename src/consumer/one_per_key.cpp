@@ -7,25 +7,19 @@ namespace outbox::consumer {
 
 namespace {
 
-std::set<int> relays_with_named_events; // of this session
+std::set<int> acknowledged_relays; // by this session
 
 } // namespace
 
-void note_form(const ConsumerRelay &relay, bool names_events)
+void note_acknowledgement(const ConsumerRelay &relay)
 {
-    if (names_events)
-        relays_with_named_events.insert(relay.relay_id);
-    else
-        relays_with_named_events.erase(relay.relay_id);
-    const relay::RegistryLock lock;
-    if (const std::optional<SharedLane> first = find_shared_lane(relay, 0))
-        first->state.order_risk.names_events = names_events;
+    acknowledged_relays.insert(relay.relay_id);
 }
 
 void note_order_error(const Batch &batch)
 {
     const relay::RegistryLock lock;
-    shared_lane(batch.relay, batch.lane).state.order_risk.has_error = true;
+    shared_lane(batch.relay, batch.lane).state.has_order_error = true;
 }
 
 void note_whole_acknowledgement(const Batch &batch)
@@ -33,15 +27,12 @@ void note_whole_acknowledgement(const Batch &batch)
     if (!batch.has_one_per_key)
         return;
     const relay::RegistryLock lock;
-    shared_lane(batch.relay, batch.lane).state.order_risk.has_error = false;
+    shared_lane(batch.relay, batch.lane).state.has_order_error = false;
 }
 
 void limit_keys(Batch &batch, const PlanEffects &plan)
 {
-    const bool names_events = relays_with_named_events.contains(batch.relay.relay_id) ||
-                              shared_lane(batch.relay, 0).state.order_risk.names_events;
-    batch.has_one_per_key =
-        shared_lane(batch.relay, batch.lane).state.order_risk.has_error || (names_events && !plan.keeps_sequence());
+    batch.has_one_per_key = shared_lane(batch.relay, batch.lane).state.has_order_error || !plan.keeps_sequence();
     std::unordered_set<relay::OrderingKey> keys;
     if (batch.has_one_per_key)
         keep_if(batch, [&](const relay::ParkedRow &row) { return !row.key || keys.insert(row.key).second; });
@@ -49,7 +40,7 @@ void limit_keys(Batch &batch, const PlanEffects &plan)
 
 bool ends_when_hidden(const Batch &batch)
 {
-    return batch.has_one_per_key && relays_with_named_events.contains(batch.relay.relay_id);
+    return batch.has_one_per_key && acknowledged_relays.contains(batch.relay.relay_id);
 }
 
 } // namespace outbox::consumer

@@ -34,11 +34,7 @@ struct NamedEvents {
     std::string error;
 };
 
-// Throws pg::Error if the batch has no such event.
-std::size_t place_in(const Batch &batch, std::string_view event_id);
-
-// The first deliveries are acknowledged. With an error, the next one has failed.
-Outcome outcome_of_prefix(const Batch &batch, std::size_t acknowledged, const std::string &error = {});
+Outcome outcome_for_all(const Batch &batch, Fate fate);
 // Throws pg::Error if the result would break the order of a key.
 Outcome outcome_of_named(const Batch &batch, const Statement &statement, const NamedEvents &named);
 

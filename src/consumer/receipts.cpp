@@ -26,7 +26,7 @@ struct Receipt {
     Settlement settlement{};
 
     bool is_ended() const { return ended_in != InvalidSubTransactionId; }
-    bool is_hidden() const { return !is_ended() && statement->plan.filters && statement->rows == 0; }
+    bool is_hidden() const { return !is_ended() && statement->plan.filters && !statement->has_returned_rows; }
 };
 
 // It is never destroyed, because a backend that exits aborts its transaction from an exit handler.

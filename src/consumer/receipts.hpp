@@ -1,6 +1,6 @@
 // The batches that the current transaction has received. They follow its savepoints, as the lanes' locks and the
-// progress records do: rolling back a receive() forgets its batch, and rolling back an ack() opens its batch again.
-// C++ regime.
+// progress records do: rolling back a receive() forgets its batch, and rolling back an ack_events() opens its batch
+// again. C++ regime.
 #pragma once
 
 #include "consumer/outcome.hpp"
@@ -15,7 +15,7 @@ void require_no_open_batch(const std::string &relay);
 const Batch &add_receipt(Batch &&batch, const std::shared_ptr<const Statement> &statement);
 // Takes back the last of those, whose events the client has not seen.
 void withdraw_receipt();
-// After a receive() without events, so that the usual ack() is no error.
+// After a receive() without events, so that the usual ack_events() is no error.
 void add_empty_receipt(const ConsumerRelay &relay);
 
 // After the last batch that this transaction has ended in the lane with that slot.

@@ -7,7 +7,6 @@
 #include "log/read/standby_gate.hpp"
 #include "pg/settings.hpp"
 #include "pg/subtransaction.hpp"
-#include "pg/verbs.hpp"
 #include "relay/store/parked_table.hpp"
 #include "worker/worker.hpp"
 
@@ -110,10 +109,9 @@ void Receiver::open(const std::string &name)
         lane.start_over(true);
     if (!relay_.is_paused || was_paused)
         return;
-    const std::string resume = pg::function_for(pg::Verb::resume);
     pg::call([&] {
         ereport(NOTICE, errmsg("relay \"%s\" is paused, or was restored", name.c_str()),
-                errhint("Its events wait for %s.", resume.c_str()));
+                errhint("Its events wait for outbox.resume_destination()."));
     });
 }
 

@@ -41,19 +41,13 @@ struct Failures {
     Omissions omissions;
 };
 
-// What one_per_key.hpp remembers of a lane's clients.
-struct OrderRisk {
-    bool has_error = false;
-    bool names_events = false; // only in lane 0, for the whole relay
-};
-
 struct LaneState {
     TryOrder order;
     ProbeHints hints;
     Omissions omissions;
     ParkedSummary parked;
     Suspects suspects;
-    OrderRisk order_risk;
+    bool has_order_error = false; // see one_per_key.hpp
     Clock::time_point looked_at;
     pid_t looked_by = 0;
     Clock::time_point taken_at;        // of the last batch

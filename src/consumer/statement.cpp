@@ -30,8 +30,7 @@ void combine(Effects &all, const Effects &more)
     if (!more)
         return;
     const PlanEffects known = all.value_or(PlanEffects{});
-    all = {known.filters || more->filters, known.reorders || more->reorders, known.limits || more->limits,
-           known.aggregates || more->aggregates};
+    all = {known.filters || more->filters, known.reorders || more->reorders, known.aggregates || more->aggregates};
 }
 
 template <typename T>
@@ -150,7 +149,7 @@ PlanEffects PlanWalk::of_node(const Plan &plan, bool is_inner_side) const
     case T_ProjectSet: // another function in the select list may return no rows
         return {.filters = !of_other_inputs(plan)};
     case T_Limit:
-        return {.filters = node_as<Limit>(plan).limitOffset != nullptr, .limits = true};
+        return {.filters = node_as<Limit>(plan).limitOffset != nullptr};
     case T_Agg:
         return {.filters = has_filtered_aggregate(plan),
                 .reorders = node_as<Agg>(plan).aggstrategy != AGG_PLAIN,
@@ -186,15 +185,13 @@ auto &watched_statements()
     return *by_execution;
 }
 
-// The further parameters depend on the server's version.
+// The parameters depend on the server's version.
 template <typename... Parameters>
-void count_rows(QueryDesc *query, ScanDirection direction, uint64 limit, Parameters... parameters)
+void note_returned_rows(QueryDesc *query, Parameters... parameters)
 {
-    previous_run(query, direction, limit, parameters...);
-    for (auto [each, end] = watched_statements().equal_range(query->estate); each != end; ++each) {
-        each->second->rows += query->estate->es_processed;
-        each->second->is_suspended = limit != 0 && query->estate->es_processed == limit;
-    }
+    previous_run(query, parameters...);
+    for (auto [each, end] = watched_statements().equal_range(query->estate); each != end; ++each)
+        each->second->has_returned_rows |= query->estate->es_processed > 0;
 }
 
 // Server regime. The next statement is likely to get the same address.
@@ -248,7 +245,7 @@ void install_statement_hook()
 {
     watched_statements(); // so that the hook allocates nothing
     previous_run = ExecutorRun_hook != nullptr ? ExecutorRun_hook : standard_ExecutorRun;
-    ExecutorRun_hook = count_rows;
+    ExecutorRun_hook = note_returned_rows;
 }
 
 } // namespace outbox::consumer

@@ -1,7 +1,6 @@
-// What the statement that has called outbox.receive() does with its rows, so that an acknowledgement does not silently
-// cover events that the client never saw. The plan shows whether it can drop or reorder them, and an executor hook sees
-// whether the client stops fetching. Rows that a driver fetches and then drops cannot be seen, and neither can the
-// query around a function that calls receive().
+// What the statement that has called outbox.receive() does with its rows. The plan shows whether it can drop or reorder
+// them, which endangers the order of a key, and an executor hook sees whether it has hidden them all. Rows that a
+// driver fetches and then drops cannot be seen, and neither can the query around a function that calls receive().
 #pragma once
 
 #include "pg/postgres.hpp"
@@ -16,7 +15,6 @@ namespace outbox::consumer {
 struct PlanEffects {
     bool filters = false; // with a condition or a join
     bool reorders = false;
-    bool limits = false;     // to the first rows
     bool aggregates = false; // so the number of its rows says nothing about the events
 
     // Whether the client sees every event before the last one that it sees, in order.
@@ -25,15 +23,13 @@ struct PlanEffects {
 
 struct Statement {
     PlanEffects plan;
-    std::uint64_t rows = 0;           // returned so far
-    bool is_suspended = false;        // the last fetch has stopped at its row limit
+    bool has_returned_rows = false;
     SnapshotData *snapshot = nullptr; // null if it reads no table
 
     // Whether it reads tables with a snapshot from before that transaction's commit. Only during the call of receive().
     bool misses_rows_of(std::uint64_t xid) const;
-    bool has_unread_events(std::size_t events) const { return is_suspended && !plan.aggregates && rows < events; }
     // For a client that has named no event: whether its query is the cause.
-    bool has_hidden_all() const { return plan.filters && (rows == 0 || plan.aggregates); }
+    bool has_hidden_all() const { return plan.filters && (!has_returned_rows || plan.aggregates); }
 };
 
 // C++ regime. The result is kept up to date until the statement ends.

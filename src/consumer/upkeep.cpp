@@ -136,10 +136,14 @@ class LanePass {
         const std::optional<log::EventId> culprit = known_.suspects.culprit();
         batch_ = read_batch(*state, lane_, slot_, culprit ? BatchLimits{1} : take_limits(), summary, failures);
         share(summary, batch_->failures);
-        if (!batch_->deliveries.empty() && batch_->deliveries.front().row.id == culprit)
-            settlement_ = end_batch(*batch_, outcome_of_prefix(*batch_, 0, disconnects_error()));
-        else if (needs_record(*batch_) || batch_->has_searched)
-            settlement_ = end_batch(*batch_, outcome_of_prefix(*batch_, 0));
+        Outcome outcome = outcome_for_all(*batch_, Fate::again);
+        const bool has_culprit = !batch_->deliveries.empty() && batch_->deliveries.front().row.id == culprit;
+        if (has_culprit) {
+            outcome.fates.front() = Fate::failed;
+            outcome.error = disconnects_error();
+        }
+        if (has_culprit || needs_record(*batch_) || batch_->has_searched)
+            settlement_ = end_batch(*batch_, outcome);
     }
 
     // The record must cover a client's whole batch, or that client would still search for the rest.

@@ -1,6 +1,6 @@
-// outbox.discard() keeps all lanes off the relay's parked events, so it waits for every open batch of a consumer or
-// handler. The keeper cannot wait that long, and need not: a lane never sends a dead event. Only a user can revive one,
-// and the lock on the relay's row excludes that.
+// outbox.discard_dead() keeps all lanes off the relay's parked events, so it waits for every open batch of a consumer
+// or handler. The keeper cannot wait that long, and need not: a lane never sends a dead event. Only a user can revive
+// one, and the lock on the relay's row excludes that.
 #include "retention/dead_events.hpp"
 
 #include "pg/typed_query.hpp"

@@ -15,7 +15,7 @@ enum class Wait : std::uint8_t {
     lanes,      // the keeper: for something to look after
     databases,  // the launcher: the same
     archive,    // the archiver: for its command
-    drain,      // a session, in outbox.drain()
+    drain,      // a session, in outbox.drain_destination()
 };
 
 // What the server knows it by. Throws pg::Error.

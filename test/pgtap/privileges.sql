@@ -6,9 +6,9 @@ SELECT no_plan();
 SELECT results_eq($$
     SELECT p.oid::regprocedure::text FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) AS a
      WHERE p.pronamespace = 'outbox'::regnamespace AND a.grantee = 0 ORDER BY p.proname$$,
-    ARRAY['outbox.ack(text)', 'outbox.ack_events(text,uuid[],uuid,text)',
+    ARRAY['outbox.ack_events(text,uuid[],uuid,text)',
           'outbox.capture()', 'outbox.capture_list()', 'outbox.is_hypertable(regclass)',
-          'outbox.nack(text,uuid,text)', 'outbox.note_other_nodes()', 'outbox.receive(text,integer,interval)'],
+          'outbox.note_other_nodes()', 'outbox.receive(text,integer,interval)'],
     'PUBLIC can execute only the trigger functions, which new partitions need, two functions of views, '
     'and those that check the option consumer themselves');
 SELECT is_empty($$
@@ -21,11 +21,11 @@ SELECT is_empty($$
 SELECT is_empty($$
     SELECT p.oid::regprocedure FROM pg_proc p
      WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosqlbody IS NULL
-       AND p.proname NOT IN ('track', 'alter_rule', 'untrack', 'adopt', 'adopted_row', 'capture', 'capture_list', 'commit_time', 'drain', 'drain_destination', 'lane_of', 'state_of', 'claimed_at', 'claim_count', 'processed_at')
+       AND p.proname NOT IN ('track', 'alter_rule', 'untrack', 'adopt', 'adopted_row', 'capture', 'capture_list', 'commit_time', 'drain_destination', 'lane_of', 'state_of', 'claimed_at', 'claim_count', 'processed_at')
        AND NOT coalesce(p.proconfig @> ARRAY['search_path=pg_catalog, pg_temp'], false)$$,
-    'every function has a fixed search_path, but track, alter_rule, untrack and adopt, which pass the session''s on to the users'' triggers, drain, which could not end its transaction, and those called for each row, which a SET would cost more than they do: they look no unqualified name up, or fix the path themselves');
+    'every function has a fixed search_path, but track, alter_rule, untrack and adopt, which pass the session''s on to the users'' triggers, drain_destination, which could not end its transaction, and those called for each row, which a SET would cost more than they do: they look no unqualified name up, or fix the path themselves');
 SELECT is(ARRAY(SELECT p.proname FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosecdef ORDER BY 1)::text,
-    '{asyncapi,breaking_changes,cancel_job,declare_queue,delay_stats,destination_status,discard_dead,discard_inbox,discard_webhook,distribute_config,drop_inbox,drop_webhook,emit,event_schema,find_relay,history,inbox_stats,kept_by,log_size,metrics,pause_destination,pause_inbox,pause_webhook,ping_webhook,problems,pull_stats,queue_stats,redrive_inbox,redrive_webhook,register_schema,replay,resend,reset_stats,resume_destination,resume_inbox,resume_webhook,retry_now,rotate_webhook_secret,skip_event,stats,trace,trace_entity,trace_event,trace_row,unsettled,unsettled_in,verify}', 'only these functions run as their owner');
+    '{asyncapi,breaking_changes,cancel_job,declare_queue,delay_stats,destination_status,discard_dead,distribute_config,drop_inbox,drop_webhook,emit,event_schema,find_relay,history,inbox_stats,kept_by,log_size,metrics,pause_destination,ping_webhook,problems,pull_stats,queue_stats,register_schema,replay,resend,reset_stats,resume_destination,retry_now,rotate_webhook_secret,skip_event,stats,trace,trace_entity,trace_event,trace_row,unsettled,unsettled_in,verify}', 'only these functions run as their owner');
 
 CREATE ROLE outbox_test_monitor IN ROLE pg_monitor;
 CREATE ROLE outbox_test_nobody;
@@ -49,8 +49,8 @@ SELECT lives_ok('SELECT * FROM outbox.destinations', 'pg_monitor lists the desti
 SELECT throws_ok('SELECT * FROM outbox.dead_letters', '42501', NULL, 'but not their dead letters, which have payloads and errors');
 SELECT throws_ok('SELECT * FROM outbox.retries', '42501', NULL, 'nor the errors of events that wait for a retry');
 SELECT throws_ok(format('SELECT %s', call), '42501', NULL, format('nor call %s', call))
-  FROM unnest(ARRAY[$$outbox.retry('default')$$, $$outbox.redrive('default')$$, $$outbox.discard('default')$$,
-                    $$outbox.skip('default', 1, 'x')$$, 'outbox.reset_stats()',
+  FROM unnest(ARRAY[$$outbox.retry_now('relay', 'default')$$, $$outbox.pause_relay('default', NULL)$$,
+                    $$outbox.skip_event('relay', 'default', gen_random_uuid()::text)$$, 'outbox.reset_stats()',
                     $$outbox.resend('relay', 'default')$$, $$outbox.discard_dead('relay', 'default', older_than => '0')$$,
                     'outbox.trace_event(gen_random_uuid())', $$outbox.trace_entity('a', '1')$$, $$outbox.trace_row('pg_class', '1')$$]) AS call;
 RESET ROLE;

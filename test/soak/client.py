@@ -19,31 +19,30 @@ def create(pg):
 def accept_tickets(session, _):
     with session.transaction():
         batch = session.execute("SELECT event_id, to_jsonb(e)::text FROM outbox.receive(%s, 100, '0') AS e", (FAILING_RELAY,))
+        handled = []
         for event_id, event in batch.fetchall():
             try:
                 with session.transaction():
                     session.execute("SELECT public.accept(%s)", (event,))
             except psycopg.errors.RaiseException as error:
-                session.execute("SELECT outbox.nack(%s, %s, %s)", (FAILING_RELAY, event_id, str(error)))
+                session.execute("SELECT outbox.ack_events(%s, %s, %s, %s)", (FAILING_RELAY, handled, event_id, str(error)))
                 return
-        session.execute("SELECT outbox.ack(%s)", (FAILING_RELAY,))
+            handled.append(event_id)
+        session.execute("SELECT outbox.ack_events(%s, %s)", (FAILING_RELAY, handled))
 
 
 class Client:
     def __init__(self, session, findings):
         self._session, self._findings = session, findings
-        self._has_named = False
 
     def transaction(self, chance):
         with self._session.transaction(force_rollback=(rolls_back := chance.random() < 0.1)):
-            # Only after a first call of ack_events() is a WHERE sure to keep the order of each key.
-            query = HIDING if self._has_named and chance.random() < 0.2 else RECEIVE
+            query = HIDING if chance.random() < 0.2 else RECEIVE
             events = self._session.execute(query, (chance.choice([5, 1000]),)).fetchall()
             handled = events[:chance.randint(1, len(events))] if events and chance.random() < 0.3 else events
             self._session.execute("INSERT INTO handled (role, seen, event) SELECT current_user, seen(), unnest(%s::jsonb[])",
                                   ([event for _, event in handled],))
             self._session.execute("SELECT outbox.ack_events(%s, %s)", (RELAY, [event_id for event_id, _ in handled]))
-        self._has_named = True
         if handled != events and not rolls_back:
             self._findings.count("partial acknowledgements")
         if events:

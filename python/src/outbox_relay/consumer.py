@@ -102,7 +102,6 @@ class Loop:
         self._database, self._relay, self._handle, self._max_events = database, relay, handle, max_events
         self._stopping = threading.Event()
         self._delay = _FIRST_DELAY
-        self._names_events: bool | None = None      # whether the catalog has outbox.ack_events(); None: not asked yet
 
     def stop(self) -> None:
         """Lets run() return after the current event. Another thread may call it."""
@@ -133,7 +132,6 @@ class Loop:
                 if not self._database.is_unavailable(error):
                     raise
                 self._database.close()
-                self._names_events = None
                 self._back_off("Reconnecting", self._first_cause(error))
                 continue
             if failure is not None and isinstance(failure.error, NotNow):
@@ -155,17 +153,8 @@ class Loop:
             earlier = earlier.__context__
         return error
 
-    def _batch_size(self) -> int:
-        """The catalog of 1.4 cannot acknowledge a part of a batch without failing an event."""
-        if not self._names_events:
-            (has_function,), = self._database.execute("SELECT to_regproc('outbox.ack_events') IS NOT NULL")
-            if not has_function and self._names_events is None:
-                logger.warning("Taking one event at a time until ALTER EXTENSION outbox_relay UPDATE has run")
-            self._names_events = has_function
-        return self._max_events if self._names_events else min(self._max_events, 1)
-
     def _run_batch(self) -> _Failure | None:
-        rows = self._database.execute(_RECEIVE, (self._relay, self._batch_size(), _WAIT))
+        rows = self._database.execute(_RECEIVE, (self._relay, self._max_events, _WAIT))
         began = time.monotonic()
         handled: list[str] = []
         for values in (dict(zip(_COLUMNS, row)) for row in rows):
@@ -199,12 +188,7 @@ class Loop:
     def _end_batch(self, handled: list[str], failure: _Failure | None) -> None:
         failed = None if failure is None or isinstance(failure.error, NotNow) else failure.event_id
         text = None if failure is None else self._storable_text(failure.error)
-        if self._names_events:
-            self._database.execute("SELECT outbox.ack_events(%s, %s::uuid[], %s, %s)", (self._relay, handled, failed, text))
-        elif failed:
-            self._database.execute("SELECT outbox.nack(%s, %s, %s)", (self._relay, failed, text))
-        elif handled:
-            self._database.execute("SELECT outbox.ack(%s)", (self._relay,))
+        self._database.execute("SELECT outbox.ack_events(%s, %s::uuid[], %s, %s)", (self._relay, handled, failed, text))
 
     def _storable_text(self, error: BaseException) -> str:
         (is_utf8,), = self._database.execute("SELECT getdatabaseencoding() = 'UTF8' AND pg_client_encoding() = 'UTF8'")

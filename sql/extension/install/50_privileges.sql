@@ -13,11 +13,11 @@ GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
 GRANT EXECUTE ON FUNCTION outbox.note_other_nodes TO PUBLIC;
 
 -- They check the relay's option "consumer" themselves.
-GRANT EXECUTE ON FUNCTION outbox.receive, outbox.ack_events, outbox.ack, outbox.nack TO PUBLIC;
+GRANT EXECUTE ON FUNCTION outbox.receive, outbox.ack_events TO PUBLIC;
 
 GRANT USAGE ON SCHEMA outbox TO pg_monitor;
 GRANT SELECT (deliver_at) ON outbox.scheduled TO pg_monitor;
-GRANT EXECUTE ON PROCEDURE outbox.drain, outbox.drain_destination TO pg_monitor;
+GRANT EXECUTE ON PROCEDURE outbox.drain_destination TO pg_monitor;
 GRANT EXECUTE ON FUNCTION
     outbox.capture_stats,
     outbox.claim_count,

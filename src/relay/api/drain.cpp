@@ -1,4 +1,4 @@
-// outbox.drain() and drain_destination(): wait until a relay or webhook has settled what was committed before the call.
+// outbox.drain_destination(): waits until a relay or webhook has settled what was committed before the call.
 // A procedure, for only that may end the caller's transaction: a snapshot held for minutes would keep vacuum from its
 // work, and a transaction that repeats its reads would never see the lanes' progress.
 #include "log/as_owner.hpp"
@@ -16,7 +16,6 @@ extern "C" {
 #include "utils/timestamp.h"
 }
 
-OUTBOX_SQL_FUNCTION(outbox_drain)
 OUTBOX_SQL_FUNCTION(outbox_drain_destination)
 
 namespace outbox::relay {
@@ -25,29 +24,6 @@ namespace {
 
 constexpr long first_wait = 10; // milliseconds, doubling
 constexpr long longest_wait = 500;
-
-struct Left {
-    std::int64_t events;
-    const char *types; // palloc'd
-};
-
-// The search path is the caller's: every name in a statement is qualified, and no operator is used.
-bool is_settled(const std::string &relay, const std::string &snapshot)
-{
-    return pg::query("SELECT FROM outbox.unsettled($1, $2::pg_catalog.pg_snapshot, 1)", {relay, snapshot}).empty();
-}
-
-Left describe_left(const std::string &relay, const std::string &snapshot)
-{
-    std::int64_t events = 0;
-    std::string types;
-    for (const pg::Row &row :
-         pg::query("SELECT * FROM outbox.unsettled($1, $2::pg_catalog.pg_snapshot)", {relay, snapshot})) {
-        events += std::stoll(*row[1]);
-        types.append(types.empty() ? "" : ", ").append(*row[0] + " (" + *row[1] + ")");
-    }
-    return pg::call([&] { return Left{events, pstrdup(types.c_str())}; });
-}
 
 // A lane that has yielded may otherwise rest until its next attempt.
 void request_lanes(const std::string &relay)
@@ -76,19 +52,20 @@ bool wait_until(const std::function<bool()> &is_done, const std::string &relay, 
     return true;
 }
 
-Left wait_until_settled(const std::string &relay, TimestampTz deadline)
-{
-    const std::string snapshot = *pg::query("SELECT pg_catalog.pg_current_snapshot()").front().front();
-    return wait_until([&] { return is_settled(relay, snapshot); }, relay, deadline) ? Left{}
-                                                                                    : describe_left(relay, snapshot);
-}
-
 // A procedure that commits cannot be SECURITY DEFINER, so each query becomes the owner.
 std::string value_as_owner(const std::string &query, const std::vector<pg::Value> &arguments)
 {
     pg::Value value;
     log::as_owner([&] { value = pg::query(query, arguments).front().front(); });
     return value.value_or("");
+}
+
+// The relay of a webhook also has the events of all other webhooks, so these counts would mislead there.
+std::string pending_types(const std::string &relay, const std::string &snapshot)
+{
+    return value_as_owner("SELECT ': ' || string_agg(format('%s (%s)', event_type, events), ', ')"
+                          "  FROM outbox.unsettled($1, $2::pg_snapshot)",
+                          {relay, snapshot});
 }
 
 // An event of a webhook first waits for the lane. Once that has passed it, it is queued or deferred.
@@ -111,23 +88,24 @@ void drain_destination(const std::string &kind, const std::string &name, Timesta
         is_drained = wait_until(has_delivered, relay, deadline);
     }
     if (!is_drained)
-        throw pg::Error(kind + " \"" + name + "\" still has pending events that were committed before the call",
+        throw pg::Error(kind + " \"" + name + "\" still has pending events that were committed before the call" +
+                            (kind == "relay" ? pending_types(relay, snapshot) : ""),
                         ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "outbox.destinations shows its state and backlog.");
 }
 
 // Repeats the call on all Citus workers at once, for the time that is left. As for outbox.health(), the owner connects.
-void drain_workers(const char *procedure, std::vector<std::string> arguments, TimestampTz deadline)
+void drain_workers(const std::string &kind, const std::string &name, TimestampTz deadline)
 {
     if (!log::is_called_for_cluster())
         return;
-    arguments.push_back(std::to_string(TimestampDifferenceMilliseconds(GetCurrentTimestamp(), deadline)) + " ms");
+    const std::string timeout =
+        std::to_string(TimestampDifferenceMilliseconds(GetCurrentTimestamp(), deadline)) + " ms";
     log::as_owner([&] {
         const auto failures = pg::select_value<pg::Value>(R"sql(
             SELECT string_agg(format('node %s:%s: %s', nodename, nodeport, result), '; ' ORDER BY nodename, nodeport)
-              FROM run_command_on_workers((SELECT format('CALL outbox.%I(%s)', $1, string_agg(quote_literal(value), ', '))
-                                             FROM unnest($2) AS value))
+              FROM run_command_on_workers(format('CALL outbox.drain_destination(%L, %L, %L)', $1, $2, $3))
              WHERE NOT success)sql",
-                                                          {procedure, arguments});
+                                                          {kind, name, timeout});
         if (failures)
             throw pg::Error("could not drain " + *failures, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                             "outbox.health() shows the problems of all Citus nodes.");
@@ -147,12 +125,12 @@ void connect_for_commits()
     MemoryContextSwitchTo(AllocSetContextCreate(CurrentMemoryContext, "outbox drain", ALLOCSET_DEFAULT_SIZES));
 }
 
-void require_no_transaction(FunctionCallInfo fcinfo, const char *procedure)
+void require_no_transaction(FunctionCallInfo fcinfo)
 {
     if (fcinfo->context == nullptr || !IsA(fcinfo->context, CallContext) ||
         castNode(CallContext, fcinfo->context)->atomic)
         ereport(ERROR, errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
-                errmsg("outbox.%s cannot run inside a transaction block or a function", procedure),
+                errmsg("outbox.drain_destination cannot run inside a transaction block or a function"),
                 errdetail("The procedure commits repeatedly to avoid holding a snapshot while it waits."),
                 errhint("Commit first, then run CALL as a separate statement."));
 }
@@ -161,39 +139,19 @@ void require_no_transaction(FunctionCallInfo fcinfo, const char *procedure)
 
 } // namespace outbox::relay
 
-Datum outbox_drain(PG_FUNCTION_ARGS)
-{
-    using namespace outbox;
-    pg::require_preload();
-    pg::require_arguments(fcinfo, {"relay", "timeout"});
-    relay::require_no_transaction(fcinfo, "drain");
-    const TimestampTz deadline = relay::deadline_after(PG_GETARG_DATUM(1));
-    char *relay = text_to_cstring(PG_GETARG_TEXT_PP(0));
-    relay::connect_for_commits();
-    const relay::Left left = pg::entry([&] { return relay::wait_until_settled(relay, deadline); });
-    if (left.events > 0)
-        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-                errmsg("relay \"%s\" has yet to settle %lld events that were committed before the call", relay,
-                       static_cast<long long>(left.events)),
-                errdetail("Pending event types: %s.", left.types), errhint("Check the lane states in outbox.stats()."));
-    pg::entry([&] { relay::drain_workers("drain", {relay}, deadline); });
-    SPI_finish();
-    PG_RETURN_VOID();
-}
-
 Datum outbox_drain_destination(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     pg::require_preload();
     pg::require_arguments(fcinfo, {"kind", "name", "timeout"});
-    relay::require_no_transaction(fcinfo, "drain_destination");
+    relay::require_no_transaction(fcinfo);
     const TimestampTz deadline = relay::deadline_after(PG_GETARG_DATUM(2));
     const char *kind = text_to_cstring(PG_GETARG_TEXT_PP(0));
     const char *name = text_to_cstring(PG_GETARG_TEXT_PP(1));
     relay::connect_for_commits();
     pg::entry([&] {
         relay::drain_destination(kind, name, deadline);
-        relay::drain_workers("drain_destination", {kind, name}, deadline);
+        relay::drain_workers(kind, name, deadline);
     });
     SPI_finish();
     PG_RETURN_VOID();

@@ -1,9 +1,8 @@
-// SQL functions by which people decide about parked and dead events. Each locks those of the relay, so that no
-// lane sends them, or records what it knows of them, meanwhile; and has the lanes read outbox.parked again at its
-// commit.
+// What outbox.retry_now(), resend(), discard_dead() and skip_event() do for a relay. Each function locks the relay's
+// parked events, so that no lane sends them, or records what it knows of them, meanwhile; and has the lanes read
+// outbox.parked again at its commit.
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
-#include "pg/verbs.hpp"
 #include "worker/commit_actions.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/api/relay_change.hpp"
@@ -15,10 +14,10 @@ extern "C" {
 #include "utils/timestamp.h"
 }
 
-OUTBOX_SQL_FUNCTION(outbox_retry)
-OUTBOX_SQL_FUNCTION(outbox_redrive)
-OUTBOX_SQL_FUNCTION(outbox_discard)
-OUTBOX_SQL_FUNCTION(outbox_skip)
+OUTBOX_SQL_FUNCTION(outbox_retry_relay_events)
+OUTBOX_SQL_FUNCTION(outbox_resend_relay_events)
+OUTBOX_SQL_FUNCTION(outbox_discard_relay_events)
+OUTBOX_SQL_FUNCTION(outbox_skip_relay_event)
 
 namespace outbox::relay {
 
@@ -45,12 +44,6 @@ std::int64_t count_of(const std::string &change, const std::vector<pg::Value> &a
     return std::stoll(*rows.front().front());
 }
 
-[[noreturn]] void refuse(const std::string &relay, std::int64_t id, const std::string &why, int sqlstate,
-                         const std::string &hint)
-{
-    throw pg::Error("event " + std::to_string(id) + " of relay \"" + relay + "\" " + why, sqlstate, hint);
-}
-
 void log_decision(const std::string &what, const pg::Value &reason)
 {
     pg::call([&] {
@@ -64,21 +57,22 @@ std::int64_t retry(const std::string &relay)
     return retry_parked(std::stoi(begin_decision(relay)), false);
 }
 
-// No row of the relay was changed: there is none in such a state (a condition), or it is awaited.
-[[noreturn]] void refuse_unchanged(const std::string &relay, const std::string &relay_id, std::int64_t id,
-                                   const std::string &state, const std::string &why, const std::string &hint)
+// For an event that a decision has left unchanged, so that the caller learns why.
+void refuse_if_awaited(const std::string &relay, const std::string &relay_id, std::int64_t id)
 {
-    if (pg::query("SELECT FROM outbox.parked WHERE relay_id = $1::integer AND id = $2::bigint AND " + state,
-                  {relay_id, std::to_string(id)})
-            .empty())
-        refuse(relay, id, why, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, hint);
-    refuse(relay, id, "was skipped, but the relay has not reached it yet", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-           "Try again after the relay has passed the event in the log.");
+    if (!pg::query(
+             "SELECT FROM outbox.parked AS p WHERE relay_id = $1::integer AND id = $2::bigint AND " OUTBOX_AWAITED,
+             {relay_id, std::to_string(id)})
+             .empty())
+        throw pg::Error("event " + std::to_string(id) + " of relay \"" + relay +
+                            "\" was skipped, but the relay has not reached it yet",
+                        ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        "Try again after the relay has passed the event in the log.");
 }
 
 // Without an id: all, but for those that somebody gave up. A dead event that kept its key waiting was overtaken by
 // none.
-std::int64_t redrive(const std::string &relay, const Id &id)
+std::int64_t resend(const std::string &relay, const Id &id)
 {
     const std::string relay_id = begin_decision(relay);
     const std::int64_t count = count_of(
@@ -89,13 +83,11 @@ std::int64_t redrive(const std::string &relay, const Id &id)
         "   AND CASE WHEN $2::bigint IS NULL THEN reason <> 'skipped' ELSE id = $2::bigint END AND NOT " OUTBOX_AWAITED,
         {relay_id, text_of(id)});
     if (id && count == 0)
-        refuse_unchanged(relay, relay_id, *id, "state = 'dead'", "is not dead",
-                         "Find dead events in outbox.parked. Use " + pg::function_for(pg::Verb::retry) +
-                             " for parked events.");
+        refuse_if_awaited(relay, relay_id, *id);
     return count;
 }
 
-// Without an id: all that are dead, and have been for longer than older_than, if that is given.
+// Without an id: all that are dead, and have been for longer than older_than.
 std::int64_t discard(const std::string &relay, const Id &id, const pg::Value &reason, const pg::Value &older_than)
 {
     const std::string relay_id = begin_decision(relay);
@@ -112,9 +104,7 @@ std::int64_t discard(const std::string &relay, const Id &id, const pg::Value &re
     record_discarded(std::stoi(relay_id), ids);
     const std::int64_t count = std::ssize(ids);
     if (id && count == 0)
-        refuse_unchanged(relay, relay_id, *id, "true", "is not parked or dead",
-                         "Find parked and dead events in outbox.parked. Use " + pg::function_for(pg::Verb::skip) +
-                             " for an event that is pending in the log.");
+        refuse_if_awaited(relay, relay_id, *id);
     pg::query("UPDATE outbox.relay SET discarded = discarded + $2::bigint WHERE relay_id = $1::integer",
               {relay_id, std::to_string(count)});
     if (count > 0)
@@ -122,8 +112,9 @@ std::int64_t discard(const std::string &relay, const Id &id, const pg::Value &re
     return count;
 }
 
-// A row of its own tells the lanes not to send it. It is as the lane would have parked it.
-void skip_in_log(const std::string &relay, const std::string &relay_id, std::int64_t id, const std::string &error)
+// A row of its own tells the lanes not to send it. It is as the lane would have parked it. Returns false if the
+// event is already settled.
+bool skip_in_log(const std::string &relay_id, std::int64_t id, const std::string &error)
 {
     const RelayOptions options = parse_options(load_options(std::stoi(relay_id)));
     pg::Value key_hash;
@@ -133,7 +124,7 @@ void skip_in_log(const std::string &relay, const std::string &relay_id, std::int
                 key_hash = std::to_string(static_cast<std::int64_t>(*key));
             routing_key = options.routing_key.expand(event);
         }))
-        refuse(relay, id, "does not exist", ERRCODE_UNDEFINED_OBJECT, "outbox.event lists the events.");
+        return false; // retention has just removed it
 
     const std::string event = copied_columns();
     const auto added = pg::query(
@@ -144,12 +135,10 @@ void skip_in_log(const std::string &relay, const std::string &relay_id, std::int
             ", $1::integer, $3::bigint, $4, 'dead', 'skipped', clock_timestamp(), $5"
             "   FROM outbox.event AS e WHERE id = $2::bigint AND " OUTBOX_UNSETTLED("$1::integer") " RETURNING 1",
         {relay_id, std::to_string(id), key_hash, in_database(routing_key), error});
-    if (added.empty())
-        refuse(relay, id, "is settled", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-               "Only an event that has not been delivered yet can be skipped.");
+    return !added.empty();
 }
 
-void skip(const std::string &relay, std::int64_t id, const std::string &reason)
+bool skip(const std::string &relay, std::int64_t id, const std::string &reason)
 {
     const std::string relay_id = begin_decision(relay);
     const std::string error =
@@ -159,17 +148,20 @@ void skip(const std::string &relay, std::int64_t id, const std::string &reason)
     const auto rows = pg::query("SELECT state = 'dead' AND NOT blocking FROM outbox.parked"
                                 " WHERE relay_id = $1::integer AND id = $2::bigint",
                                 {relay_id, std::to_string(id)});
-    if (rows.empty())
-        skip_in_log(relay, relay_id, id, error);
-    else if (*rows.front().front() == "t")
-        refuse(relay, id, "is already dead", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, pg::hint_for_dead_letters());
-    else
+    if (rows.empty()) {
+        if (!skip_in_log(relay_id, id, error))
+            return false;
+    } else if (*rows.front().front() == "t") {
+        return false; // it is already dead
+    } else {
         pg::query(
             "UPDATE outbox.parked SET state = 'dead', reason = 'skipped', next_attempt_at = NULL, blocking = false,"
             "       since = clock_timestamp(), last_error = $3"
             " WHERE relay_id = $1::integer AND id = $2::bigint",
             {relay_id, std::to_string(id), error});
+    }
     log_decision("event " + std::to_string(id) + " of relay \"" + relay + "\" was skipped", reason);
+    return true;
 }
 
 Id id_argument(FunctionCallInfo fcinfo, int number)
@@ -181,7 +173,7 @@ Id id_argument(FunctionCallInfo fcinfo, int number)
 
 } // namespace outbox::relay
 
-Datum outbox_retry(PG_FUNCTION_ARGS)
+Datum outbox_retry_relay_events(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     pg::require_preload();
@@ -189,16 +181,16 @@ Datum outbox_retry(PG_FUNCTION_ARGS)
     PG_RETURN_INT64(pg::entry([&] { return relay::retry(pg::text_argument(fcinfo, 0)); }));
 }
 
-Datum outbox_redrive(PG_FUNCTION_ARGS)
+Datum outbox_resend_relay_events(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     pg::require_preload();
     pg::require_arguments(fcinfo, {"relay"});
     PG_RETURN_INT64(
-        pg::entry([&] { return relay::redrive(pg::text_argument(fcinfo, 0), relay::id_argument(fcinfo, 1)); }));
+        pg::entry([&] { return relay::resend(pg::text_argument(fcinfo, 0), relay::id_argument(fcinfo, 1)); }));
 }
 
-Datum outbox_discard(PG_FUNCTION_ARGS)
+Datum outbox_discard_relay_events(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     pg::require_preload();
@@ -210,11 +202,11 @@ Datum outbox_discard(PG_FUNCTION_ARGS)
     }));
 }
 
-Datum outbox_skip(PG_FUNCTION_ARGS)
+Datum outbox_skip_relay_event(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     pg::require_preload();
     pg::require_arguments(fcinfo, {"relay", "id", "reason"});
-    pg::entry([&] { relay::skip(pg::text_argument(fcinfo, 0), PG_GETARG_INT64(1), pg::text_argument(fcinfo, 2)); });
-    PG_RETURN_VOID();
+    PG_RETURN_BOOL(pg::entry(
+        [&] { return relay::skip(pg::text_argument(fcinfo, 0), PG_GETARG_INT64(1), pg::text_argument(fcinfo, 2)); }));
 }

@@ -1,6 +1,5 @@
 // SQL functions that change relays or ask something of their workers.
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "worker/commit_actions.hpp"
 #include "worker/registry.hpp"
@@ -19,8 +18,8 @@ OUTBOX_SQL_FUNCTION(outbox_start_keeper)
 OUTBOX_SQL_FUNCTION(outbox_create_relay)
 OUTBOX_SQL_FUNCTION(outbox_alter_relay)
 OUTBOX_SQL_FUNCTION(outbox_drop_relay)
-OUTBOX_SQL_FUNCTION(outbox_pause)
-OUTBOX_SQL_FUNCTION(outbox_resume)
+OUTBOX_SQL_FUNCTION(outbox_pause_relay)
+OUTBOX_SQL_FUNCTION(outbox_resume_relay)
 OUTBOX_SQL_FUNCTION(outbox_reclaim)
 OUTBOX_SQL_FUNCTION(outbox_reset_stats)
 
@@ -79,7 +78,7 @@ Datum outbox_drop_relay(PG_FUNCTION_ARGS)
     PG_RETURN_VOID();
 }
 
-Datum outbox_pause(PG_FUNCTION_ARGS)
+Datum outbox_pause_relay(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     pg::require_preload();
@@ -90,7 +89,7 @@ Datum outbox_pause(PG_FUNCTION_ARGS)
     PG_RETURN_VOID();
 }
 
-Datum outbox_resume(PG_FUNCTION_ARGS)
+Datum outbox_resume_relay(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     pg::require_preload();

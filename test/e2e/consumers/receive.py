@@ -375,16 +375,10 @@ def test_events_that_a_where_hides_are_parked_and_reported_and_stall_no_other_ke
     assert_counted_once(pg)
 
 
-def test_a_where_still_gets_one_event_per_key_after_a_pause(pg, connect):
+def test_a_where_gets_one_event_per_key_before_any_acknowledgement(pg, connect):
     create_relay(pg)
-    pg.execute("SELECT outbox.pause_destination('relay', 'c')")
-    wait_until(lambda: "is paused" in pg.log_text())
-    one = connect()
-    assert one.finds_nothing()
-    one.ack_events()
     handlers.emit(pg, 1, 2)
-    pg.execute("SELECT outbox.resume_destination('relay', 'c')")
-    assert one.receive(clause="WHERE id > 0") == [("1", 1)]
+    assert connect().receive(clause="WHERE id > 0") == [("1", 1)]
 
 
 def test_looking_at_events_with_a_where_fails_none(pg, connect):

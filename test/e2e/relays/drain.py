@@ -1,4 +1,4 @@
-"""CALL outbox.drain(): returns when everything committed before it is settled, and says what is not."""
+"""CALL outbox.drain_destination(): returns when everything committed before it is settled, and says what is not."""
 
 import threading
 import time
@@ -34,7 +34,7 @@ def test_it_returns_once_every_event_is_settled_though_others_keep_coming(stage,
             with stage.pg.connect() as session:
                 session.execute(f"SET default_transaction_isolation = '{isolation}'")
                 session.execute("SELECT outbox.emit('the.event', jsonb_build_object('n', i)) FROM generate_series(1, 500) AS i")
-                session.execute("CALL outbox.drain('default', '30 seconds')")
+                session.execute("CALL outbox.drain_destination('relay', 'default', '30 seconds')")
             drained += 500
             assert stage.broker.depth(the_events) == drained, isolation
     finally:
@@ -53,11 +53,10 @@ def test_it_says_what_is_not_settled_when_time_is_up_and_holds_no_snapshot_meanw
         watcher.start()
         began = time.monotonic()
         with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState) as late:
-            session.execute("CALL outbox.drain('default', '2 seconds')")
+            session.execute("CALL outbox.drain_destination('relay', 'default', '2 seconds')")
         assert 2 <= time.monotonic() - began < 6
         watcher.join()
-    assert "has yet to settle 3 events" in late.value.diag.message_primary
-    assert late.value.diag.message_detail == "Pending event types: a.b (2), c.d (1)."
+    assert late.value.diag.message_primary.endswith("pending events that were committed before the call: a.b (2), c.d (1)")
     assert seen.count(None) > len(seen) / 2, seen
 
 
@@ -69,19 +68,19 @@ def test_it_can_be_cancelled_and_cannot_run_where_it_would_hold_a_snapshot(stage
         canceller = threading.Timer(1, lambda: stage.pg.execute("SELECT pg_cancel_backend(%s)", (pid,)))
         canceller.start()
         with pytest.raises(psycopg.errors.QueryCanceled):
-            session.execute("CALL outbox.drain('default', '1 hour')")
+            session.execute("CALL outbox.drain_destination('relay', 'default', '1 hour')")
         assert session.execute("SELECT 1").fetchone() == (1,)
         canceller.join()
     with stage.pg.connect(autocommit=False) as session, pytest.raises(psycopg.errors.ActiveSqlTransaction):
-        session.execute("CALL outbox.drain('default')")
+        session.execute("CALL outbox.drain_destination('relay', 'default')")
     with pytest.raises(psycopg.errors.UndefinedObject):
-        stage.pg.execute("CALL outbox.drain('nobody')")
+        stage.pg.execute("CALL outbox.drain_destination('relay', 'nobody')")
 
 
 def test_parked_events_are_settled_and_so_is_an_empty_log(stage):
-    stage.pg.execute("CALL outbox.drain('default', '0')")
+    stage.pg.execute("CALL outbox.drain_destination('relay', 'default', '0')")
     stage.broker.delete(queues=[stage.queue])
     stage.write(3)
-    stage.pg.execute("CALL outbox.drain('default', '30 seconds')")
+    stage.pg.execute("CALL outbox.drain_destination('relay', 'default', '30 seconds')")
     assert stage.stats()["parked"] == 3
     assert wait_until(lambda: stage.stats()["backlog"] == 0, 5)
