@@ -23,7 +23,7 @@ def test_the_plan_of_an_export_is_empty(command, resting, file):
         SELECT outbox.create_webhook('no', 'http://127.0.0.1:1/hunter2', '{"workspace_id": "1e3", "max_rate": 0.001}'),
                outbox.rotate_webhook_secret('no'), outbox.archive_to('{"command": "cat > ${HOME}/hunter2"}'),
                outbox.register_schema('1.0', '{"enum": [0.10000000000000000001, 1e40, null, "${A}", "on"]}'),
-               outbox.pause('audit', %s)""", (CONTROLS,))
+               outbox.pause_destination('relay', 'audit', %s)""", (CONTROLS,))
     for options in ([], ["--json"], ["--secrets"], ["--secrets", "--json"]):
         file.write_text(command("config", "export", *options))
         assert ("hunter2" in file.read_text()) == ("--secrets" in options)
