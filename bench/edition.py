@@ -10,7 +10,6 @@ from harness.postgres import Postgres
 
 BULK, SINGLE = 500, 200
 TRACK = "SELECT outbox.track('item')"
-EXAMPLE_TRIGGER = "CREATE TRIGGER outbox AFTER INSERT OR UPDATE OR DELETE ON item FOR EACH ROW EXECUTE FUNCTION outbox_capture()"
 MORE_TYPES = """ALTER TABLE item ADD doc jsonb DEFAULT '{"a": [1, 2]}', ADD tags int[] DEFAULT '{1, 2}',
                                  ADD mood mood DEFAULT 'ok'"""
 CASES = {"in bulk": ("", 1, BULK), "single row": ("", SINGLE, 1),
@@ -34,18 +33,17 @@ def instructions(pg: Postgres, trigger: str) -> dict[str, float]:
 
 
 def print_instructions(pg: Postgres) -> None:
-    """Against the last release, and the trigger that the SQL edition replaces, which reads the catalog for every row."""
-    pg.execute("CREATE TYPE mood AS ENUM ('ok');" + releases.file_of("1.4", "examples/managed/capture.sql"))
-    untracked, example = instructions(pg, ""), instructions(pg, EXAMPLE_TRIGGER)
+    pg.execute("CREATE TYPE mood AS ENUM ('ok')")
+    untracked = instructions(pg, "")
     editions = []
     for script in sql_edition.released_script(releases.LATEST), sql_edition.SCRIPT:
         pg.execute(f"DROP SCHEMA IF EXISTS outbox CASCADE; {script}")
         editions.append(instructions(pg, TRACK))
     released, current = editions
-    print(f"\n| Statement | Added instructions | Ratio to {releases.LATEST} | Ratio to capture.sql |\n|---|---:|---:|---:|")
+    print(f"\n| Statement | Added instructions | Ratio to {releases.LATEST} |\n|---|---:|---:|")
     for name, base in untracked.items():
         added = current[name] - base
-        print(f"| {name} | {added:,.0f} | {added / (released[name] - base):.3f} | {added / (example[name] - base):.2f} |")
+        print(f"| {name} | {added:,.0f} | {added / (released[name] - base):.3f} |")
 
 
 def milliseconds_per_row(pg: Postgres, dbname: str) -> list[float]:

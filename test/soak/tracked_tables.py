@@ -180,6 +180,29 @@ def create(pg, mixes):
     return plane_tables() + mixed, reloaded
 
 
+# An application's own outbox. Its events have the format of a rule's, so that the same checks apply to them.
+OWN_OUTBOX = """
+    CREATE TABLE outbox_events (
+        id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, event_id uuid NOT NULL DEFAULT gen_random_uuid(),
+        event_type text NOT NULL, entity_type text NOT NULL, entity_id text, payload json NOT NULL,
+        created_at timestamptz NOT NULL DEFAULT clock_timestamp());
+    CREATE FUNCTION write_event() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET TimeZone = 'UTC' AS $$
+    DECLARE
+        was_live CONSTANT boolean := TG_OP <> 'INSERT' AND OLD.deleted_at IS NULL;
+        is_live CONSTANT boolean := TG_OP <> 'DELETE' AND NEW.deleted_at IS NULL;
+        verb CONSTANT text := CASE WHEN NOT was_live THEN 'created' WHEN is_live THEN 'updated' ELSE 'deleted' END;
+        previous CONSTANT jsonb := (SELECT coalesce(jsonb_object_agg(key, value), '{}') FROM jsonb_each(to_jsonb(OLD))
+                                     WHERE was_live AND (NOT is_live OR value <> to_jsonb(NEW) -> key));
+    BEGIN
+        IF was_live <> is_live OR previous <> '{}' THEN
+            INSERT INTO public.outbox_events (event_type, entity_type, entity_id, payload)
+            VALUES (TG_TABLE_NAME || '.' || verb, TG_TABLE_NAME, coalesce(NEW.id, OLD.id),
+                    json_build_object('data', CASE WHEN is_live THEN to_json(NEW) ELSE '{}' END, 'previous_attributes', previous));
+        END IF;
+        RETURN NULL;
+    END $$"""
+
+
 def _create_source_table(server, name, capture):
     sources.as_owner(server, f"""
         CREATE TABLE {name} (id uuid PRIMARY KEY, name text, updated_at timestamptz, deleted_at timestamptz); {capture}""")
@@ -188,9 +211,9 @@ def _create_source_table(server, name, capture):
 
 def create_with_outbox(server, name):
     """A table whose own trigger writes its events to outbox_events."""
-    sources.as_owner(server, (tracker.DEMO.parent / "examples/managed/capture.sql").read_text(encoding="utf-8"))
+    sources.as_owner(server, OWN_OUTBOX)
     return _create_source_table(server, name, f"""
-        CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE OR DELETE ON {name} FOR EACH ROW EXECUTE FUNCTION outbox_capture('{{}}')""")
+        CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE OR DELETE ON {name} FOR EACH ROW EXECUTE FUNCTION write_event()""")
 
 
 def create_with_sql_edition(server, name):

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from harness import build, roles, sql_edition
+from harness import build, releases, roles, sql_edition
 from harness.pages import blocks, section
 from harness.receiver import create_webhook, wait_webhook
 from harness.sql_edition import SCRIPT, call, take, warnings_of
@@ -76,9 +76,9 @@ def test_two_updates_and_a_migration_of_two_tables_all_succeed(pg):
         assert take(migration) == [{"id": 1, "note": "n", "n": None}]
 
 
-def test_it_takes_over_from_capture_sql_table_by_table(pg):
+def test_it_takes_over_from_an_installed_capture_sql_table_by_table(pg):
     with pg.connect(user="ann") as ann:
-        ann.execute((build.SOURCE / "examples/managed/capture.sql").read_text(encoding="utf-8"))
+        ann.execute(releases.file_of("1.5", "examples/managed/capture.sql"))
         ann.execute(f"{TABLE}; CREATE TRIGGER old AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION outbox_capture()")
         with pytest.raises(psycopg.errors.DuplicateObject):
             ann.execute("SELECT outbox.track('t')")

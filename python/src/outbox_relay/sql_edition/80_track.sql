@@ -52,7 +52,7 @@ BEGIN
     END IF;
 END $$;
 
--- A partition's own rule, a renamed trigger, or one of examples/managed/capture.sql would make each event twice.
+-- A partition's own rule, a renamed trigger, or one that calls outbox_capture() would make each event twice.
 CREATE OR REPLACE FUNCTION outbox.refuse_other_triggers(target regclass) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM outbox.fail('duplicate_object',
