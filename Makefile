@@ -3,9 +3,10 @@
 # For development, UNITY=no compiles each file separately, and DEBUG_INFO=-g gives the debugger variables and types.
 EXTENSION = outbox_relay
 MODULE_big = outbox_relay
-DATA = $(wildcard sql/released/*.sql)
-UPDATE_SQL = outbox_relay--1.5--1.6.sql
-CREATE_SQL = outbox_relay--1.6.sql
+RELEASES = 1.0 1.1 1.2 1.3 1.4 1.5 1.6
+CURRENT = 2.0
+UPDATE_SQL = $(RELEASES:%=outbox_relay--%--$(CURRENT).sql)
+CREATE_SQL = outbox_relay--$(CURRENT).sql
 DATA_built = $(UPDATE_SQL) $(CREATE_SQL)
 SOURCES = $(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
@@ -58,10 +59,16 @@ include $(PGXS)
 # A script is the concatenation of the files of some folders, each in name order (CONTRIBUTING.md). It also depends on the
 # folders themselves, so that removing a file builds it again.
 files_of = $(foreach folder,$(wildcard $1),$(folder) $(sort $(wildcard $(folder)/*.sql)))
-$(UPDATE_SQL): $(call files_of,sql/updates/next/before sql/extension sql/updates/next/after)
-$(CREATE_SQL): $(call files_of,sql/extension/tables sql/extension sql/extension/install)
-$(DATA_built):
-	cat $(filter %.sql,$^) > $@
+$(DATA_built): $(call files_of,sql/extension $(addprefix sql/extension/,tables install setup) sql/updates) Makefile
+sql_of = $(filter %.sql,$(call files_of,$1))
+$(CREATE_SQL):
+	cat $(call sql_of,sql/extension/tables sql/extension sql/extension/install sql/extension/setup) > $@
+# An update makes the changes of each later release. Of what only a new installation creates, it repeats the comments.
+after = $(if $(filter $1,$(firstword $2)),$(filter-out $1,$2),$(call after,$1,$(wordlist 2,$(words $2),$2)))
+$(UPDATE_SQL): outbox_relay--%--$(CURRENT).sql:
+	cat sql/updates/begin.sql $(patsubst %,sql/updates/%.sql,$(call after,$*,$(RELEASES) $(CURRENT))) > $@
+	awk '/^COMMENT ON/,/;$$/' $(call sql_of,sql/extension/tables sql/extension/install) >> $@
+	cat $(call sql_of,sql/extension sql/extension/setup) sql/updates/end.sql >> $@
 
 CCACHE ?= $(shell command -v ccache)
 # ccache needs these two settings to work with a precompiled header.

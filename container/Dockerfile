@@ -6,7 +6,6 @@ ARG BASE=postgres:18
 FROM scratch AS source
 COPY LICENSE Makefile outbox_relay.control /
 COPY sql/extension /sql/extension
-COPY sql/released /sql/released
 COPY sql/updates /sql/updates
 COPY src /src
 

@@ -5,7 +5,7 @@ CREATE OR REPLACE FUNCTION outbox.check_preload() RETURNS void
     LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_check_preload';
 COMMENT ON FUNCTION outbox.check_preload IS
-    'Internal. Raises object_not_in_prerequisite_state unless outbox_relay is in shared_preload_libraries.';
+    'Internal. Raises object_not_in_prerequisite_state unless shared_preload_libraries has loaded this version of outbox_relay.';
 
 CREATE OR REPLACE FUNCTION outbox.start_keeper() RETURNS void
     LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp

@@ -1,11 +1,10 @@
 
--- The privileges that each purpose needs. They are ordinary grants to the role itself, and nothing records the purpose. So
--- a longer list in a later version reaches a role only when an administrator repeats the call. No purpose uses a
--- predefined role such as pg_monitor, which would also apply to other databases.
-CREATE OR REPLACE FUNCTION outbox.grant_access(role regrole, VARIADIC purposes text[]) RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    needs CONSTANT jsonb := '{
+-- The privileges that each purpose needs. They are ordinary grants to the role itself, and nothing records the purpose. No
+-- purpose uses a predefined role such as pg_monitor, which would also apply to other databases.
+CREATE OR REPLACE FUNCTION outbox.purposes(OUT purpose text, OUT privilege text, OUT kind text, OUT name text) RETURNS SETOF record
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT purpose, privilege, CASE privilege WHEN 'EXECUTE' THEN 'ROUTINE' ELSE 'TABLE' END, name
+      FROM jsonb_each('{
         "application": {"EXECUTE": ["emit", "schedule", "unschedule"]},
         "migration": {
             "EXECUTE": ["track", "track_schema", "alter_rule", "untrack", "rule_of", "preview", "adopt", "adopted_row",
@@ -27,11 +26,20 @@ DECLARE
             "SELECT": ["destinations", "webhooks", "jobs", "rules", "slices", "stat_archive", "stat_relay",
                        "event", "outbox", "parked", "inbox_parked", "pull_dead", "capture_failure", "scheduled",
                        "dead_letters", "retries", "blocked_keys", "webhook_attempts"],
-            "DELETE": ["scheduled"]}}'::jsonb
-        || (SELECT jsonb_build_object('backup', jsonb_build_object('SELECT', jsonb_agg(relname)))
-              FROM pg_extension JOIN pg_class AS c ON c.oid = ANY (extconfig) WHERE extname = 'outbox_relay');
-    choices CONSTANT text := (SELECT format('The purposes are %s.', string_agg(key, ', ' ORDER BY key)) FROM jsonb_each(needs));
-    unknown CONSTANT text := (SELECT min(quote_nullable(p)) FROM unnest(purposes) AS p WHERE (needs ? p) IS NOT TRUE);
+            "DELETE": ["scheduled"]}}') AS p (purpose, privileges),
+           jsonb_each(privileges) AS n (privilege, names), jsonb_array_elements_text(names) AS name
+    UNION ALL
+    SELECT 'backup', 'SELECT', 'TABLE', relname FROM pg_extension JOIN pg_class AS c ON c.oid = ANY (extconfig)
+     WHERE extname = 'outbox_relay'
+    $$;
+COMMENT ON FUNCTION outbox.purposes IS 'Internal. The privileges of each purpose, for outbox.grant_access() and for updates.';
+
+CREATE OR REPLACE FUNCTION outbox.grant_access(role regrole, VARIADIC purposes text[]) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    known CONSTANT text[] := ARRAY(SELECT DISTINCT purpose FROM outbox.purposes() ORDER BY 1);
+    choices CONSTANT text := format('The purposes are %s.', array_to_string(known, ', '));
+    unknown CONSTANT text := (SELECT min(quote_nullable(p)) FROM unnest(purposes) AS p WHERE (p = ANY (known)) IS NOT TRUE);
     item record;
 BEGIN
     IF NOT EXISTS (SELECT FROM pg_roles WHERE oid = role) OR coalesce(cardinality(purposes), 0) = 0 THEN
@@ -45,11 +53,11 @@ BEGIN
     FOR item IN
         SELECT 'USAGE ON SCHEMA outbox' AS what, has_schema_privilege('outbox', 'USAGE WITH GRANT OPTION') AS is_grantable
         UNION
-        SELECT concat(privilege, CASE privilege WHEN 'EXECUTE' THEN ' ON ROUTINE ' ELSE ' ON TABLE ' END, object),
+        SELECT format('%s ON %s %s', privilege, kind, object),
                CASE privilege WHEN 'EXECUTE' THEN has_function_privilege(object::regproc, 'EXECUTE WITH GRANT OPTION')
                               ELSE has_table_privilege(object, privilege || ' WITH GRANT OPTION') END
-          FROM unnest(purposes) AS purpose, jsonb_each(needs -> purpose) AS n (privilege, names),
-               jsonb_array_elements_text(names) AS name, format('outbox.%I', name) AS object
+          FROM outbox.purposes(), format('outbox.%I', name) AS object
+         WHERE purpose = ANY (purposes)
          ORDER BY is_grantable, what
     LOOP
         -- GRANT itself only warns if the caller has a privilege, but may not pass it on.

@@ -31,8 +31,9 @@ def not_source(folder, names):
     """For shutil.copytree(): the names that a build or a test has made."""
     patterns = [".git", "*.o", "*.d", "*.gch", "*.so", "*.bc", "build", "build-*", "results", "outbox_relay_sender",
                 "__pycache__", ".*_cache"]
-    if Path(folder).name != "released":     # releases up to 1.5 keep the script of 1.0 in their top folder
-        patterns += ["outbox_relay--*--*.sql", "outbox_relay--?.[1-9]*.sql"]
+    # Release 1.6 has frozen scripts in that folder, and earlier ones have the script of 1.0 in their top folder.
+    if Path(folder).name != "released":
+        patterns += ["outbox_relay--*--*.sql", "outbox_relay--1.[1-9].sql", "outbox_relay--[2-9].*.sql"]
     return shutil.ignore_patterns(*patterns)(folder, names)
 
 

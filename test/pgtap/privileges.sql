@@ -8,8 +8,8 @@ SELECT results_eq($$
      WHERE p.pronamespace = 'outbox'::regnamespace AND a.grantee = 0 ORDER BY p.proname$$,
     ARRAY['outbox.ack_events(text,uuid[],uuid,text)',
           'outbox.capture()', 'outbox.capture_list()', 'outbox.is_hypertable(regclass)',
-          'outbox.note_other_nodes()', 'outbox.receive(text,integer,interval)'],
-    'PUBLIC can execute only the trigger functions, which new partitions need, two functions of views, '
+          'outbox.note_other_nodes()', 'outbox.purposes()', 'outbox.receive(text,integer,interval)'],
+    'PUBLIC can execute only the trigger functions, which new partitions need, two functions of views, the list of purposes, '
     'and those that check the option consumer themselves');
 SELECT is_empty($$
     SELECT c.relname, a.privilege_type FROM pg_class c, aclexplode(c.relacl) AS a

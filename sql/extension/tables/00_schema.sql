@@ -2,6 +2,7 @@
 
 -- The library refers to the objects of this schema by name, so the extension cannot be relocated.
 CREATE SCHEMA outbox;
+GRANT USAGE ON SCHEMA outbox TO pg_monitor;
 
 CREATE TABLE outbox.installation (
     log_id              uuid    PRIMARY KEY DEFAULT gen_random_uuid(),

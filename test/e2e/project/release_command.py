@@ -32,8 +32,7 @@ class Checkout:
             self.write(f"test/{name}", STUB)
         self.write("bin/id", "#!/bin/sh\necho 0\n")
         self.write("bin/micromamba", "")
-        for version in "1.0", "1.0--1.1":
-            self.write(f"sql/released/outbox_relay--{version}.sql", "")
+        self.write("Makefile", "RELEASES = 1.0 1.1\n")
         self.write("src/lane.cpp", "")
         self.write("docs/page.md", "")
         shutil.copy(build.SOURCE / "test/release", top / "test")
