@@ -9,6 +9,7 @@
 #include "pg/compat.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/query.hpp"
 #include "relay/message/replayed.hpp"
 
@@ -164,6 +165,13 @@ void require_writable_transaction()
     pg::require_new_snapshots("outbox.receive", "It must see what the lane's previous client has acknowledged.");
 }
 
+// Before the update, a client's loop goes on at its usual pace, as with a paused relay.
+void wait_without_events(Clock::duration wait)
+{
+    ereport(NOTICE, errmsg("%s", pg::describe_pending_update()));
+    DirectFunctionCall1(pg_sleep, Float8GetDatum(std::chrono::duration<double>(wait).count()));
+}
+
 } // namespace
 
 } // namespace outbox::consumer
@@ -177,6 +185,10 @@ Datum outbox_receive(PG_FUNCTION_ARGS)
     const std::size_t max_events = consumer::max_events_argument(PG_GETARG_INT32(1));
     const auto wait = consumer::wait_argument(PG_GETARG_DATUM(2));
     pg::compat::init_materialized_srf(fcinfo);
+    if (pg::is_update_pending()) {
+        consumer::wait_without_events(wait);
+        PG_RETURN_VOID();
+    }
     pg::entry([&] {
         if (const consumer::Batch *batch =
                 consumer::receive(pg::text_argument(fcinfo, 0), max_events, wait, consumer::watch_statement(fcinfo))) {
@@ -193,6 +205,10 @@ Datum outbox_ack_events(PG_FUNCTION_ARGS)
     pg::require_preload();
     pg::require_arguments(fcinfo, {"relay"});
     const std::span<const pg_uuid_t> event_ids = consumer::event_ids_argument(fcinfo->args[1]);
+    // receive() has returned no event, and a loop may acknowledge that.
+    if (pg::is_update_pending() && event_ids.empty() && PG_ARGISNULL(2))
+        PG_RETURN_INT32(0);
+    pg::require_current_catalog();
     PG_RETURN_INT32(static_cast<int32>(pg::entry([&] {
         consumer::NamedEvents named;
         std::ranges::transform(event_ids, std::back_inserter(named.handled), consumer::text_of);

@@ -84,11 +84,3 @@ void require_new_snapshots(const char *function, const char *why)
 }
 
 } // namespace outbox::pg
-
-OUTBOX_SQL_FUNCTION(outbox_check_preload)
-
-Datum outbox_check_preload(PG_FUNCTION_ARGS)
-{
-    outbox::pg::require_preload();
-    PG_RETURN_VOID();
-}

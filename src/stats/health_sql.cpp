@@ -1,6 +1,7 @@
 // outbox.health(): what outbox.problems() lists, as one row that a probe can judge. In a server that has not preloaded
-// the library nothing can be listed, which is the worst problem of all.
+// the library nothing can be listed, which is the worst problem of all. Neither can it before an update.
 #include "pg/extension.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/query.hpp"
 
 extern "C" {
@@ -41,6 +42,8 @@ Datum outbox_health(PG_FUNCTION_ARGS)
     using namespace outbox;
     if (!pg::preloaded())
         return stats::form_row(fcinfo, "failing", stats::not_preloaded);
+    if (pg::is_update_pending())
+        return stats::form_row(fcinfo, "failing", psprintf("{\"%s\"}", pg::describe_pending_update()));
     pg::require_arguments(fcinfo, {"max_delay"});
     return pg::entry([&] {
         const pg::Row row = pg::query(stats::health_query, {pg::interval_argument(fcinfo, 0)}).front();

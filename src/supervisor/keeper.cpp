@@ -1,17 +1,16 @@
 // The keeper: one per database that has the extension. It keeps the lanes of the database's relays running, and
-// ends when the extension is gone (launcher.cpp lists every case in which it starts or ends).
+// ends when the extension is gone or needs an update (launcher.cpp lists every case in which it starts or ends).
 //
 // It also keeps the log small (housekeeping.hpp).
 //
 // A lane is started once there is something to relay: a database whose log is empty costs one worker, not two. One
 // whose relay is paused ends by itself, and is started again when the relay is resumed.
 #include "consumer/upkeep.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/query.hpp"
 #include "pg/settings.hpp"
-#include "pg/verbs.hpp"
 #include "retention/housekeeping.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/lane/lane_keeping.hpp"
@@ -31,7 +30,9 @@
 #include <algorithm>
 
 extern "C" {
+#include "commands/dbcommands.h"
 #include "storage/ipc.h"
+#include "utils/lsyscache.h"
 #include "utils/timestamp.h"
 
 PGDLLEXPORT void outbox_keeper_main(Datum argument);
@@ -62,6 +63,16 @@ void warn_of_full_disk()
 {
     if (worker::notes::add("warned of a full disk", std::chrono::minutes(1)))
         pg::warn("outbox_relay: cannot clean up the log because the disk is full", "Free a few megabytes on the disk.");
+}
+
+// Server regime.
+bool warn_if_update_is_pending()
+{
+    if (!pg::is_update_pending())
+        return false;
+    ereport(WARNING, errmsg("outbox_relay: database \"%s\": %s", get_database_name(MyDatabaseId),
+                            pg::describe_pending_update()));
+    return true;
 }
 
 // The topics of the keeper's notes on what it has logged about a relay.
@@ -112,6 +123,7 @@ class Keeper {
     static void warn_of_foreign_relay(const Relay &relay);
     static void warn_of_lock(const Relay &relay);
 
+    bool awaits_update_ = false;
     bool gone_ = false;     // the extension, or the one it began with
     bool replaced_ = false; // by another one, which wants another keeper
     std::vector<Relay> relays_;
@@ -147,6 +159,9 @@ void Keeper::learn()
     worker::ignore_commits();
     const std::uint32_t changes = relay_changes();
     in_transaction("looking at the relays", [&] {
+        awaits_update_ = pg::call([] { return warn_if_update_is_pending(); });
+        if (awaits_update_)
+            return;
         const Oid extension = pg::call([] { return pg::extension_oid(); });
         const Oid known = std::exchange(own_slot().extension, extension);
         gone_ = !OidIsValid(extension) || (OidIsValid(known) && extension != known);
@@ -171,10 +186,8 @@ void Keeper::learn()
             roles_published_at_ = changes;
         }
         const int workers = workers_needed(relays_) + (keep_scheduler() ? 1 : 0);
-        const bool is_old = !pg::has_catalog(pg::Catalog::v1_2);
         const RegistryLock lock;
         own_slot().workers_needed = workers;
-        own_slot().prefers_to_stay = is_old;
     });
 }
 
@@ -215,15 +228,12 @@ void Keeper::warn_of_foreign_relay(const Relay &relay)
     constexpr std::array purposes{"publish from", "consume in", "pull into"};
     const char *detail = details.at(static_cast<std::size_t>(relay.kind));
     const char *purpose = purposes.at(static_cast<std::size_t>(relay.kind));
-    std::string resume;
-    in_transaction("reading the extension's version",
-                   [&] { resume = pg::function_for(pg::Verb::resume, relay.noun()); });
     pg::call([&] {
         ereport(WARNING,
                 errmsg("outbox_relay: %s \"%s\" is paused because it was restored from a dump or copied from "
                        "another database",
                        relay.noun(), relay.name.c_str()),
-                errdetail("%s", detail), errhint("Use %s to %s this database.", resume.c_str(), purpose));
+                errdetail("%s", detail), errhint("Use outbox.resume_destination() to %s this database.", purpose));
     });
 }
 
@@ -333,9 +343,11 @@ End Keeper::run()
         bool settled = attempt([&] {
             attend_server();
             learn();
-            if (!gone_)
+            if (!gone_ && !awaits_update_)
                 tidy();
         });
+        if (awaits_update_)
+            return End::obsolete; // the update asks for a new keeper
         if (gone_) {
             release_places({});
             stop_workers();

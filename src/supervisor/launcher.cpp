@@ -6,6 +6,8 @@
 // Every case in which a keeper starts or ends:
 //   server start, crash of any backend   shared memory is new: all databases are looked at
 //   CREATE EXTENSION                     its script asks for a keeper; the request counts at commit, not on rollback
+//   a catalog of another version         the keeper says so in the log, and ends
+//   ALTER EXTENSION UPDATE               as CREATE EXTENSION
 //   DROP EXTENSION                       the keeper and its lanes see it in their next transaction, and end
 //   DROP EXTENSION rolled back           nothing was visible to them
 //   CREATE DATABASE (also TEMPLATE)      a new database is looked at: the hook of utility_hook.cpp asks for that,

@@ -1,7 +1,6 @@
 #include "supervisor/stored_names.hpp"
 
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
 #include "worker/registry.hpp"
@@ -89,8 +88,7 @@ std::vector<Use> uses_of(const Options &options)
          ORDER BY 2)sql";
     std::vector<Use> uses;
     if (options.empty() || creating_extension ||
-        !pg::call([] { return OidIsValid(pg::extension_oid()) && OidIsValid(pg::table_oid("event")); }) ||
-        !pg::has_catalog(pg::Catalog::v1_6))
+        !pg::call([] { return OidIsValid(pg::extension_oid()) && OidIsValid(pg::table_oid("event")); }))
         return uses;
     log::as_owner([&] {
         for (const auto &[value, message, hint] : pg::select<std::string, std::string, std::string>(select, {options}))

@@ -13,6 +13,7 @@
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
+#include "pg/pending_update.hpp"
 #include "relay/store/migration_guard.hpp"
 #include "supervisor/giving_way.hpp"
 #include "supervisor/stored_names.hpp"
@@ -194,11 +195,11 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     const bool may_drop = drops_extension(statement) || drops_objects_of_superuser(statement);
     if (may_drop)
         announce_relay_change_at_commit();
-    if (subscribes(statement))
+    if (subscribes(statement) && !pg::is_update_pending())
         pg::entry(note_subscription);
-    const bool restores = restores_extension(statement);
+    const bool restores = restores_extension(statement) && !pg::is_update_pending();
     const bool creates = restores && !OidIsValid(pg::extension_oid());
-    const bool takes_name = supervisor::may_take_name(statement);
+    const bool takes_name = supervisor::may_take_name(statement) && !pg::is_update_pending();
     const List *names = takes_name ? pg::entry([&] { return supervisor::names_at_risk(statement); }) : NIL;
 
     const auto run = [&](bool keeps_tree) {

@@ -97,11 +97,10 @@ struct WorkerSlot {
     std::size_t target = 0; // a hash of where a lane publishes, or of the archiver's setting
 
     // Of a keeper.
-    pid_t held_by = 0;            // a backend whose DDL needs the database without workers
-    Oid extension = InvalidOid;   // the one that its database's slots belong to
-    int workers_needed = 0;       // by its database, including itself. 0: it has not found the extension
-    bool prefers_to_stay = false; // catalogs before 1.2 report a keeper without a process as a problem
-    RoleSet stored_roles;         // that its database's destinations name
+    pid_t held_by = 0;          // a backend whose DDL needs the database without workers
+    Oid extension = InvalidOid; // the one that its database's slots belong to
+    int workers_needed = 0;     // by its database, including itself. 0: it has not found the extension
+    RoleSet stored_roles;       // that its database's destinations name
 
     // Of a lane.
     char name[NAMEDATALEN] = {}; // its relay's

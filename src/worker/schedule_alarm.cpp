@@ -23,13 +23,15 @@ bool tell_scheduler(std::int64_t time)
     return is_enabled;
 }
 
-// A new scheduler looks at all times. If an old one is just exiting, the keeper starts the next.
+// A new scheduler looks at all times. If an old one is just exiting, the keeper starts the next. So does a keeper
+// that has not yet found the extension in this library's version.
 void tell_or_start_scheduler(std::int64_t time)
 {
     if (tell_scheduler(time))
         return;
     const relay::RegistryLock lock;
-    if (relay::find_slot({relay::WorkerKind::keeper, MyDatabaseId}) >= 0)
+    const int keeper = relay::find_slot({relay::WorkerKind::keeper, MyDatabaseId});
+    if (keeper >= 0 && OidIsValid(relay::worker_slot(relay::WorkerKind::keeper, keeper).extension))
         relay::ensure_worker(relay::WorkerKind::scheduler);
 }
 

@@ -3,8 +3,8 @@
 #include "capture/catalog/stored_rule.hpp"
 #include "log/as_owner.hpp"
 #include "log/write/append.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/tables/lookup.hpp"
 #include "pg/typed_query.hpp"
 
@@ -34,8 +34,7 @@ bool has_mirrored_rows(const Rule &rule, Oid table)
     const Value &verb = rule.verb(Operation::insert);
     const char *event_type = psprintf("%s.%s", rule.prefix.text(), verb.count > 0 ? verb.text() : "snapshot");
     bool found = false;
-    if (pg::entry([] { return pg::has_catalog(pg::Catalog::v1_6); }) &&
-        ConditionalLockRelationOid(pg::table_oid("webhook"), AccessShareLock))
+    if (!pg::is_update_pending() && ConditionalLockRelationOid(pg::table_oid("webhook"), AccessShareLock))
         pg::entry([&] {
             log::as_owner([&] {
                 found = !pg::select<>(select_mirror_of_rows,

@@ -8,7 +8,6 @@
 #include "capture/rule/own_ddl.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
@@ -104,8 +103,6 @@ List *parents_of_list_table(Oid table)
 
 void resolve_lists(const Rule &rule)
 {
-    if (!rule.lists.empty())
-        pg::entry([] { pg::require_catalog(pg::Catalog::v1_2, R"(rule key "lists" needs)"); });
     for (ListRule &list : rule.lists) {
         Relation table = open_list_table(rule, list);
         // Compiling does not refuse this, because writes must go on under a rule that an earlier version accepted.

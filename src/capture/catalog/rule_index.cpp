@@ -1,6 +1,7 @@
 #include "capture/catalog/rule_index.hpp"
 
 #include "pg/extension.hpp"
+#include "pg/pending_update.hpp"
 
 extern "C" {
 #include "access/genam.h"
@@ -55,8 +56,8 @@ void scan_rows_of(Relation rows, Oid table, F &&visit)
 Relation open_rule_index(bool waits)
 {
     const Oid oid = pg::table_oid("rule_index");
-    // pg_upgrade brings the rows along, and keeps the OIDs of tables.
-    if (!OidIsValid(oid) || IsBinaryUpgrade || RecoveryInProgress())
+    // pg_upgrade brings the rows along, and keeps the OIDs of tables. An update fills the index again.
+    if (!OidIsValid(oid) || IsBinaryUpgrade || RecoveryInProgress() || pg::is_update_pending())
         return nullptr;
     if (waits)
         return try_table_open(oid, RowExclusiveLock);

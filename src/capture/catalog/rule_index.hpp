@@ -4,7 +4,7 @@
 // create a rule before what it reads. Rows in pg_depend would also change what DROP and pg_dump do.
 //
 // The index may have too many rows, but never too few: readers check each rule that they find. One row says that it is
-// complete. Without that row, on a catalog before 1.5, and during maintenance of the table, they read all rules
+// complete. Without that row, before an update, and during maintenance of the table, they read all rules
 // instead. It is accessed like a system catalog, so privileges and the isolation level do not matter.
 //
 // Server regime.

@@ -1,6 +1,7 @@
 #include "capture/catalog/rule_notes.hpp"
 
 #include "capture/catalog/rule_names.hpp"
+#include "pg/pending_update.hpp"
 
 extern "C" {
 #include "access/xact.h"
@@ -24,6 +25,7 @@ const char *comment_of(const StoredRule &stored)
 
 void set_comment(const StoredRule &stored, const char *comment)
 {
+    pg::require_current_catalog();
     CreateComments(stored.trigger.tgoid, TriggerRelationId, 0, comment);
     CommandCounterIncrement();
     index_rules_of(stored.rule.table, OtherKeys::keep);

@@ -6,6 +6,7 @@
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
 #include "pg/extension.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/table_owner.hpp"
 
 extern "C" {
@@ -150,6 +151,7 @@ std::span<const RuleText> all_rule_texts()
 
 void store_rule(const StoredRule &stored)
 {
+    pg::require_current_catalog();
     const char *json = JsonbToCString(nullptr, &rule_to_jsonb(stored.rule, true)->root, 0);
     Datum arguments = PointerGetDatum(cstring_to_text_with_len(json, static_cast<int>(strlen(json)) + 1));
     // This mode blocks trigger DDL but no writers, which may be waiting for the table that the caller alters.

@@ -10,7 +10,7 @@
 #include "capture/rule/target.hpp"
 #include "log/as_owner.hpp"
 #include "pg/attempt.hpp"
-#include "pg/catalog_version.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
@@ -202,10 +202,10 @@ void require_config_of_coordinator()
     static LocalTransactionId checked_in = InvalidLocalTransactionId;
     if (checked_in == pg::compat::my_local_transaction_id() || !is_citus_worker())
         return;
+    pg::require_current_catalog();
     const bool differs = pg::entry([] {
         bool found = false;
-        if (pg::has_catalog(pg::Catalog::v1_4))
-            log::as_owner([&] { found = !pg::select<>(select_if_config_differs).empty(); });
+        log::as_owner([&] { found = !pg::select<>(select_if_config_differs).empty(); });
         return found;
     });
     if (differs)

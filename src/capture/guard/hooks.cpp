@@ -11,9 +11,11 @@
 #include "capture/guard/trigger_guard.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "pg/before_commit.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/tables/lookup.hpp"
 
 extern "C" {
+#include "access/transam.h"
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_class.h"
@@ -32,7 +34,10 @@ void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part
 {
     if (previous_object_hook != nullptr)
         previous_object_hook(access, catalog, object, part, argument);
-    if (access == OAT_POST_CREATE && catalog == TriggerRelationId) {
+    if (access == OAT_FUNCTION_EXECUTE) {
+        if (object >= FirstNormalObjectId)
+            pg::check_function_call(object);
+    } else if (access == OAT_POST_CREATE && catalog == TriggerRelationId) {
         if (static_cast<const ObjectAccessPostCreate *>(argument)->is_internal)
             guard_citus_distribution(object);
         else

@@ -8,9 +8,8 @@
 #include "capture/rule/target.hpp"
 #include "capture/watch/vacated_names.hpp"
 #include "log/log_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
-#include "pg/guard.hpp"
+#include "pg/pending_update.hpp"
 
 extern "C" {
 #include "access/relation.h"
@@ -51,14 +50,15 @@ void check_author(const Trigger &trigger, Relation table)
 
 void require_capture_privilege(const CreateTrigStmt &statement)
 {
-    if (LookupFuncName(statement.funcname, 0, nullptr, true) == pg::function_oid("capture"))
-        require_capture_privilege();
+    if (LookupFuncName(statement.funcname, 0, nullptr, true) != pg::function_oid("capture"))
+        return;
+    pg::require_current_catalog();
+    require_capture_privilege();
 }
 
 void require_capture_privilege()
 {
-    const bool granted_to_public = pg::entry([] { return pg::has_catalog(pg::Catalog::v1_1); });
-    if (!granted_to_public || superuser())
+    if (superuser())
         return;
     const log::CallerIdentity caller = log::become_log_owner();
     const List *grants = reported(

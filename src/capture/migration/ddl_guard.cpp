@@ -32,9 +32,8 @@
 #include "capture/catalog/own_tables.hpp"
 #include "capture/watch/trigger_watch.hpp"
 #include "log/log_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
-#include "pg/guard.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/query.hpp"
 
 extern "C" {
@@ -209,6 +208,12 @@ void guard_citus(Node *command)
         guard_citus_triggers(lfirst_oid(cell));
 }
 
+bool changes_partitions(Node *command)
+{
+    return has_subcommand(command, AT_AttachPartition) || has_subcommand(command, AT_DetachPartition) ||
+           has_subcommand(command, AT_DetachPartitionFinalize);
+}
+
 // In the event trigger on sql_drop: what is owed by the tables that were dropped goes with them, with a warning. A
 // table's OID may be used again.
 void forget_dropped_tables()
@@ -244,7 +249,7 @@ void forget_dropped_pulls()
 {
     List *tables = reported("SELECT objid, object_identity FROM pg_catalog.pg_event_trigger_dropped_objects()"
                             " WHERE object_type = 'foreign table'");
-    if (tables == NIL || !pg::entry([] { return pg::has_catalog(pg::Catalog::v1_2); }))
+    if (tables == NIL || !OidIsValid(pg::table_oid("pull")))
         return;
     const log::CallerIdentity caller = log::become_log_owner();
     const int nest_level = pg::enter_own_statement();
@@ -277,6 +282,8 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
                 errmsg("outbox.guard_rules() can only be called as an event trigger"),
                 errdetail("CREATE EXTENSION makes the event triggers that call it."),
                 errhint("Do not call it or use it in your own event triggers."));
+    if (outbox::pg::runs_own_script()) // the functions that the guards call may not be replaced yet
+        PG_RETURN_NULL();
     const auto *call = reinterpret_cast<EventTriggerData *>(fcinfo->context);
     const bool drops = strcmp(call->event, "sql_drop") == 0;
     report_lost_triggers();
@@ -303,7 +310,9 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
             advise_on_alter(*castNode(AlterTableStmt, call->parsetree));
         advise_on_inheritance(call->parsetree);
     }
-    guard_contracts(drops);
+    // Contracts cannot be checked before the update. Partitions change none, and writes need them.
+    if (!outbox::pg::is_update_pending() || !changes_partitions(call->parsetree))
+        guard_contracts(drops);
     if (!drops)
         guard_changed_values(call->parsetree);
     PG_RETURN_NULL();

@@ -3,7 +3,6 @@
 #include "capture/rule/own_ddl.hpp"
 #include "capture/rule/target.hpp"
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 
 extern "C" {
@@ -36,9 +35,8 @@ bool captures_replicated()
 {
     return pg::entry([] {
         bool is_on = false;
-        if (pg::has_catalog(pg::Catalog::v1_3))
-            log::as_owner(
-                [&] { is_on = !pg::select<>("SELECT FROM outbox.installation WHERE captures_replicated").empty(); });
+        log::as_owner(
+            [&] { is_on = !pg::select<>("SELECT FROM outbox.installation WHERE captures_replicated").empty(); });
         return is_on;
     });
 }

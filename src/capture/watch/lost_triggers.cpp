@@ -4,8 +4,8 @@
 #include "capture/catalog/own_tables.hpp"
 #include "capture/watch/vacated_names.hpp"
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/typed_query.hpp"
 
 extern "C" {
@@ -50,10 +50,8 @@ constexpr const char *select_changed_columns = R"sql(
 template <typename F>
 void with_losses(F &&body)
 {
-    pg::entry([&] {
-        if (pg::has_catalog(pg::Catalog::v1_4))
-            log::as_owner(body);
-    });
+    if (!pg::is_update_pending())
+        pg::entry([&] { log::as_owner(body); });
 }
 
 const Trigger *find_capture_trigger(Relation table, const char *name)
@@ -79,6 +77,7 @@ char *lost_rule(Oid table)
 
 void record_lost_trigger(Oid table, const char *name, const char *rule, const char *comment)
 {
+    pg::require_current_catalog();
     with_losses([&] {
         (void)pg::change(insert_loss, {table, name, rule != nullptr ? rule : "", comment != nullptr ? comment : ""});
     });

@@ -2,7 +2,6 @@
 //
 // A rule is stored only in its triggers, so a table without them would look as if it had never been tracked. These rows
 // keep the problem in outbox.health(), and keep the rule for the repair. The callers need no privilege on the table.
-// Catalogs before 1.4 lack it, and record nothing.
 //
 // Server regime.
 #pragma once

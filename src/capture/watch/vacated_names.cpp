@@ -12,6 +12,7 @@
 #include "pg/before_commit.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/table_owner.hpp"
 #include "pg/transaction_list.hpp"
 #include "pg/typed_query.hpp"
@@ -117,16 +118,11 @@ struct Predecessor {
 
 pg::TransactionList<TableName> names_to_check;
 
-bool records_names()
-{
-    return OidIsValid(pg::table_oid("vacated_name"));
-}
-
 // The body is in the C++ regime.
 template <typename F>
 void with_vacated_names(F &&body)
 {
-    if (records_names())
+    if (!pg::is_update_pending())
         pg::entry([&] { log::as_owner(body); });
 }
 
@@ -208,7 +204,7 @@ void warn_of_untracked_successors()
         if (!is_permanent_table(table) || is_tracked_or_adopted(table))
             continue;
         const Predecessor predecessor = predecessor_of(table);
-        if (records_names() && !predecessor.was_tracked)
+        if (!predecessor.was_tracked)
             continue;
         const char *repair = predecessor.has_same_owner
                                  ? psprintf("Restore the rule with SELECT outbox.alter_rule(%s, '{}')",
@@ -216,8 +212,9 @@ void warn_of_untracked_successors()
                                  : "Call outbox.track() or outbox.adopt()";
         ereport(WARNING, errmsg("the new table \"%s\" is not tracked", name),
                 errdetail("It has taken the name of a tracked or adopted table."),
-                errhint("%s, and recover missed changes with outbox.reconcile().%s", repair,
-                        records_names() ? " If it should make no events, call outbox.untrack()." : ""));
+                errhint("%s, and recover missed changes with outbox.reconcile(). If it should make no events, call "
+                        "outbox.untrack().",
+                        repair));
     }
 }
 
@@ -285,8 +282,7 @@ void inherit_comment(Oid table, const char *comment)
 
 void record_vacated_name(const VacatedName &vacated)
 {
-    if (!records_names() && !vacated.is_list)
-        check_name_at_commit({vacated.schema, vacated.name});
+    pg::require_current_catalog();
     with_vacated_names([&] {
         const char *comment = vacated.comment != nullptr ? vacated.comment : "";
         if (vacated.rule != nullptr)

@@ -2,7 +2,7 @@
 //
 // Triggers stay with their table, but the application writes to a name. If a migration gives that name to a copy,
 // capture ends. The commit then warns, and outbox.health() reports the copy for as long as it has the name and lacks
-// the trigger. Catalogs before 1.5 record nothing, and warn only if one transaction takes both steps.
+// the trigger.
 // A view that takes the name is reported too, unless it shows the rows of captured tables.
 //
 // Server regime.

@@ -2,7 +2,7 @@
 
 #include "log/as_owner.hpp"
 #include "log/header_names.hpp"
-#include "pg/catalog_version.hpp"
+#include "pg/pending_update.hpp"
 #include "pg/text_view.hpp"
 #include "pg/typed_query.hpp"
 #include "capture/event/own_header.hpp"
@@ -18,11 +18,14 @@ bool is_partial_for_a_mirror(Oid table, const log::NewEvent &event)
     const std::string_view initiator_type =
         event.initiator_type != nullptr ? pg::view_of(event.initiator_type) : log::default_initiator_type;
     bool is_partial = false;
-    if (pg::has_catalog(pg::Catalog::v1_5))
-        log::as_owner([&] {
-            is_partial =
-                !select({table, pg::view_of(event.event_type), pg::view_of(event.entity_type), initiator_type}).empty();
-        });
+    log::as_owner([&] {
+        // A TRUNCATE does not wait for the update. A catalog without the function has no mirrors.
+        if (pg::call([] { return pg::is_update_pending(); }) &&
+            pg::select_value<bool>("SELECT to_regproc('outbox.is_partial_truncation') IS NULL"))
+            return;
+        is_partial =
+            !select({table, pg::view_of(event.event_type), pg::view_of(event.entity_type), initiator_type}).empty();
+    });
     return is_partial;
 }
 

@@ -1,7 +1,6 @@
 #include "relay/store/migration_guard.hpp"
 
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/relay_table.hpp"
@@ -14,7 +13,7 @@ namespace {
 // The hooks also run in databases without the extension, where any role may own a schema "outbox".
 bool has_guard()
 {
-    return pg::call([] { return OidIsValid(pg::extension_oid()); }) && pg::has_catalog(pg::Catalog::v1_6);
+    return pg::call([] { return OidIsValid(pg::extension_oid()); });
 }
 
 // outbox.apply_config() recognizes this pause by `guarded_at`.
