@@ -13,7 +13,10 @@ jobs:
     runs-on: ubuntu-24.04
     container: debian:12
     steps:
+      - run: apt-get update && apt-get install -y git ca-certificates
       - uses: actions/checkout@v4
+        with: {fetch-depth: 0}      # the tests take the earlier releases from the history
+      - run: git config --global --add safe.directory "$PWD"
       - run: bash test/run format lint sanitize python console kafka
   # The server with assertions is built from Debian's source package.
   server-checks:
@@ -36,6 +39,7 @@ jobs:
       PG_CONFIG: /usr/lib/postgresql/${{ matrix.postgresql }}/bin/pg_config
     steps:
       - uses: actions/checkout@v4
+        with: {fetch-depth: 0}
       # A prerelease has a component of its own.
       - name: Add the PostgreSQL package repository
         run: |

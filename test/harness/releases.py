@@ -1,30 +1,24 @@
-"""The released versions, and the one in development."""
+"""The released versions, which come from the git history, and the one in development."""
 
 import os
 import re
 import subprocess
-from typing import NamedTuple
+from contextlib import contextmanager
+from functools import cache
+from itertools import pairwise
+from pathlib import Path
 from unittest import SkipTest
 
 from harness import build
 
 CURRENT = re.search(r"default_version = '(.+)'", (build.SOURCE / "outbox_relay.control").read_text(encoding="ascii")).group(1)
 
-
-class Release(NamedTuple):
-    commit: str
-    sha256: str     # of the script that installs it, or updates to it
-
-
-RELEASES = {
-    "1.0": Release("ad197a5", "3cc30133cdb5a7249b229767a16d7e48939acb508acf8045b702f3291268715d"),
-    "1.1": Release("1470dd7", "42dca413a1a49bb5d33fa3d4b4cd2a31a9561bb38ee025c6e8786535739fe35a"),
-    "1.2": Release("0e0fee0", "c8fb8c82da735ca95d4644fcda4a8fb1cb70450788b3e6bd6425ede045eb425a"),
-    "1.3": Release("3c25d48", "55e96677ff8e70321031e38d3a028d3439afa22c7fe832ebf7b3691c3482cc12"),
-    "1.4": Release("7bddcb2a", "9828c56e7d56f62ecc62c7d107232d4543dd98c6083e7f801d96286027130240"),
-    "1.5": Release("d6b5f0b3", "e78bd5d70ad81346af04897fe2f13e61cca52df101355fbf61a41d0801623586"),
-}
+# The commit of each release.
+RELEASES = {"1.0": "ad197a5", "1.1": "1470dd7", "1.2": "0e0fee0", "1.3": "3c25d48", "1.4": "7bddcb2a", "1.5": "d6b5f0b3",
+            "1.6": "8bc8a7d7"}
 LATEST = list(RELEASES)[-1]
+
+C_SYMBOL = re.compile(r"(?<='MODULE_PATHNAME', ')\w+")
 
 
 def installed(pg):
@@ -37,10 +31,71 @@ def update(pg):
     assert installed(pg) == CURRENT
 
 
+def git(*arguments):
+    result = subprocess.run(["git", *arguments], cwd=build.SOURCE, capture_output=True, check=False)
+    assert result.returncode == 0, f"this test needs a clone with the whole git history: {result.stderr.decode()}"
+    return result.stdout
+
+
 def file_of(version, path):
-    """Its text in that release, or "" if the checkout has no history."""
-    return subprocess.run(["git", "show", f"{RELEASES[version].commit}:{path}"], cwd=build.SOURCE, text=True, capture_output=True,
-                          check=False).stdout
+    return git("show", f"{RELEASES[version]}:{path}").decode()
+
+
+@cache
+def script_of(version):
+    """What CREATE EXTENSION ran in that release. Release 1.6 has the frozen scripts of all that came before it."""
+    if version < "1.6":
+        steps = [f"{old}--{new}" for old, new in pairwise(RELEASES) if new <= version]
+        return "".join(file_of("1.6", f"sql/released/outbox_relay--{step}.sql") for step in ["1.0", *steps])
+    paths = [path for folder in ("sql/extension/tables/", "sql/extension/", "sql/extension/install/", "sql/extension/setup/")
+             for path in git("ls-tree", "--name-only", RELEASES[version], folder).decode().split() if path.endswith(".sql")]
+    return git("show", *(f"{RELEASES[version]}:{path}" for path in paths)).decode()
+
+
+@cache
+def symbols_of_today():
+    return {symbol for path in build.SOURCE.glob("sql/extension/*.sql") for symbol in C_SYMBOL.findall(path.read_text(encoding="utf-8"))}
+
+
+def install_catalog(pg, version, dbname="postgres", owner="postgres"):
+    """Gives the database the catalog of a release under today's library, as after the restart of an upgrade.
+
+    The server refuses to create a function whose C symbol is gone. Such a function gets its symbol after the script.
+    """
+    removed = {}
+
+    def stand_in(symbol):
+        if symbol.group() in symbols_of_today():
+            return symbol.group()
+        removed[cost := 1000 + len(removed)] = symbol.group()
+        return f"outbox_flush' COST {cost} SET outbox_test.stand_in = '"
+
+    script = C_SYMBOL.sub(stand_in, script_of(version))
+    script = re.sub(r"SELECT outbox\.(check_preload|start_keeper)\(\);", "", script)
+    path = Path(build.ask(pg.bin / "pg_config", "sharedir"), "extension", f"outbox_relay--{version}.sql")
+    draft = path.with_suffix(f".{os.getpid()}")       # another test may be reading the file
+    draft.write_text(script, encoding="utf-8")
+    draft.replace(path)
+    with pg.connect(dbname, owner) as session, session.transaction():
+        session.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")
+        for cost, symbol in removed.items():
+            session.execute("UPDATE pg_proc SET prosrc = %s, procost = 1, proconfig = nullif(array_remove(proconfig, %s), '{}')"
+                            " WHERE pronamespace = 'outbox'::regnamespace AND procost = %s", (symbol, "outbox_test.stand_in=", cost))
+    return pg
+
+
+@contextmanager
+def as_released(pg, dbname="postgres"):
+    """A transaction in which today's library takes a released catalog for its own, so that a test can fill it.
+
+    That works for the functions whose C symbols and tables have not changed since. programs() has the real build.
+    """
+    set_version = "UPDATE pg_extension SET extversion = %s WHERE extname = 'outbox_relay'"
+    with pg.connect(dbname) as session, session.transaction():
+        [(version,)] = session.execute("SELECT extversion FROM pg_extension WHERE extname = 'outbox_relay'")
+        session.execute(set_version, (CURRENT,))
+        yield session
+        session.execute(set_version, (version,))
 
 
 def programs(version):
@@ -50,11 +105,10 @@ def programs(version):
     """
     if version not in os.environ.get("OUTBOX_RELEASES", version).split():
         raise SkipTest(f"OUTBOX_RELEASES does not list {version}")
-    commit = RELEASES[version].commit
+    commit = RELEASES[version]
     with build.locked(build.directory()) as directory:
         source = directory / commit
         source.mkdir(exist_ok=True)
-        archive = subprocess.check_output(["git", "archive", commit], cwd=build.SOURCE)
-        subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+        subprocess.run(["tar", "-x", "-C", source], input=git("archive", commit), check=True)
         # It builds faster without debug information. Before 1.4, only this variable adds options for the compiler.
         return build.build("WERROR=-g0", source=source).parent

@@ -1,7 +1,6 @@
 """The SQL edition, installed by the ordinary role `ann`, and pulled as the manual says."""
 
 import json
-from unittest import SkipTest
 
 import psycopg.sql
 
@@ -19,8 +18,6 @@ KEEP_EVENTS = """SELECT outbox.keep_events(array_agg(xmin ORDER BY id), array_ag
 
 def released_script(version):
     names = [name for name in releases.file_of(version, FOLDER).split() if name.endswith(".sql")]
-    if not names:
-        raise SkipTest("it needs the git history")
     return "".join(releases.file_of(version, f"{FOLDER}/{name}") for name in names)
 
 

@@ -2,32 +2,40 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import psycopg
 import pytest
 
-from harness.releases import CURRENT
+from harness.releases import CURRENT, LATEST, as_released, install_catalog
 from harness.waiting import wait_blocked
 
 UPDATE = "ALTER EXTENSION outbox_relay UPDATE"
 DROP = "DROP EXTENSION outbox_relay CASCADE"
 VERSION = "SELECT max(extversion) FROM pg_extension WHERE extname = 'outbox_relay'"
 MONITORS = [f"SELECT * FROM outbox.{name}" for name in ("metrics()", "health()", "stats()", "problems()", "webhooks", "slices")]
+# In the order in which the update replaces them. Before it, a query may be refused, but only after it has locked its view.
+VIEWS = ["rules", "webhooks", "scheduled", "dead_letters"]
+VIEW_LOCKS = [f"LOCK outbox.{view} IN ACCESS SHARE MODE" for view in VIEWS]
 
 
 @pytest.fixture
 def pg(make_server):
     server = make_server(log_lock_waits="on").start()
-    server.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE ROLE admin SUPERUSER; SET LOCAL ROLE admin;
-                      CREATE EXTENSION outbox_relay VERSION '1.1'; SELECT outbox.track('t'); INSERT INTO t VALUES (1)""")
+    server.execute("CREATE TABLE t (id int PRIMARY KEY); CREATE ROLE admin SUPERUSER LOGIN")
+    with as_released(install_catalog(server, LATEST, owner="admin")) as session:
+        session.execute("SELECT outbox.track('t'); INSERT INTO t VALUES (1)")
     return server
 
 
 @pytest.mark.parametrize("ddl, version", [(UPDATE, CURRENT), (DROP, None), ("DROP OWNED BY admin CASCADE", None)])
 def test_monitoring_and_tracked_writes_do_not_deadlock_with_ddl_that_waits_for_them(pg, ddl, version):
-    transactions = [("TABLE outbox.relay", MONITORS)]
-    if ddl != UPDATE:       # which locks no tracked table
-        transactions.append(("LOCK t IN ROW EXCLUSIVE MODE", ["INSERT INTO t VALUES (2)"]))
+    if ddl == UPDATE:       # which locks no tracked table
+        transactions = [(VIEW_LOCKS[-1], VIEW_LOCKS)]
+    else:
+        pg.execute(UPDATE)
+        transactions = [("TABLE outbox.relay", MONITORS), ("LOCK t IN ROW EXCLUSIVE MODE", ["INSERT INTO t VALUES (2)"])]
+    before = pg.value(VERSION)
     with ThreadPoolExecutor() as pool, pg.connect() as admin, pg.connect() as user:
         for first, others in transactions:
             user.execute(f"BEGIN; {first}")
@@ -39,16 +47,17 @@ def test_monitoring_and_tracked_writes_do_not_deadlock_with_ddl_that_waits_for_t
             assert admin.execute(VERSION).fetchall() == [(version,)]
             assert admin.execute("SHOW log_lock_waits").fetchall() == [("on",)]
             admin.execute("ROLLBACK")
-    assert pg.value(VERSION) == "1.1"
+    assert pg.value(VERSION) == before
 
 
 def test_an_update_finishes_while_monitoring_is_queried_without_a_pause(pg):
     def query(statement):
         with pg.connect(prepare_threshold=None) as session:
-            session.execute(statement)
             started.wait(30)
             while not done.is_set():
-                session.execute(statement)
+                with suppress(psycopg.errors.ObjectNotInPrerequisiteState):
+                    session.execute(statement)
+            session.execute(statement)
 
     started, done = threading.Barrier(len(MONITORS) + 1), threading.Event()
     with ThreadPoolExecutor(len(MONITORS)) as pool:

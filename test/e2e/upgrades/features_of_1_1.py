@@ -1,4 +1,4 @@
-"""What the features of 1.1 have stored is served by the new library, before and after ALTER EXTENSION UPDATE."""
+"""What the features of 1.1 have stored is served after an upgrade."""
 
 import json
 import re
@@ -59,7 +59,7 @@ def queue(broker):
 def leave_work(stage, receiver, queue):
     """Leaves a webhook's backlog, an inbox's IDs and a backfill that waits for its relay. Returns the secrets and the job."""
     pg = stage.pg
-    pg.execute(f"DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '1.1'; {handlers.SCHEMA}; {TABLES}")
+    pg.execute(f"CREATE EXTENSION outbox_relay; {handlers.SCHEMA}; {TABLES}")
     secrets = [create_webhook(pg, receiver, "acme", event_types="t"), pg.value("SELECT outbox.rotate_webhook_secret('acme')::text")]
     pg.execute("SELECT outbox.pause_webhook('acme')")
     handlers.emit(pg, keys=4, per_key=5)
@@ -70,7 +70,8 @@ def leave_work(stage, receiver, queue):
     handlers.wait_inbox(pg, "(handled, dead) = (2, 1)")
 
     stage.wait_settled()
-    stage.pause()
+    pg.execute("SELECT outbox.pause('default')")
+    stage.wait_state("paused")
     job = jobs.backfill(pg, "product")
     jobs.wait(pg, job, "done > 0 AND detail LIKE 'waiting for the receiver%%'")
     return re.findall(r"whsec_[\w+/=]+", " ".join(secrets)), job
@@ -78,7 +79,7 @@ def leave_work(stage, receiver, queue):
 
 def finish_work(stage, receiver, queue, secrets, job):
     pg = stage.pg
-    pg.execute("SELECT outbox.resume_webhook('acme')")
+    pg.execute("SELECT outbox.resume_destination('webhook', 'acme')")
     requests = receiver.wait(20)
     assert first_arrivals(requests) == in_order(4, 5) and len(requests) == 20
     assert [verified(secret, requests) for secret in secrets] == [[True] * 20] * 2
@@ -95,7 +96,7 @@ def finish_work(stage, receiver, queue, secrets, job):
     pg.execute("INSERT INTO product VALUES (0, 'new')")
 
     assert jobs.show(pg, job, f"state = 'running' AND done < {ROWS}")
-    pg.execute("SELECT outbox.resume('default')")
+    pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     jobs.wait(pg, job)
     events = [message.envelope for message in stage.read()[1]]
     assert sorted(int(event["entity_id"]) for event in events if event["event_type"] == "product.snapshot") == [*range(1, ROWS + 1)]
@@ -109,23 +110,17 @@ def finish_work(stage, receiver, queue, secrets, job):
 
 
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1/32")
-@pytest.mark.parametrize("updated", [False, True])
-@pytest.mark.parametrize("writer", ["this build", pytest.param("the released build", marks=pytest.mark.long)])
-def test_webhooks_inboxes_adopted_tables_contracts_and_jobs_are_kept(stage, receiver, queue, writer, updated):
+@pytest.mark.long
+def test_webhooks_inboxes_adopted_tables_contracts_and_jobs_are_kept(stage, receiver, queue):
     pg, current = stage.pg, stage.pg.bin
-    if writer == "the released build":
-        pg.bin = releases.programs("1.1")
-        pg.restart()
+    pg.execute("DROP EXTENSION outbox_relay")
+    pg.bin = releases.programs("1.1")
+    pg.restart()
     secrets, job = leave_work(stage, receiver, queue)
     before = stored(pg)
-    if pg.bin != current:
-        pg.bin = current
-        pg.restart()
-        handlers.wait_inbox(pg, "state = 'idle'")
-    if updated:
-        releases.update(pg)
+    pg.bin = current
+    releases.update(pg.restart())
+    handlers.wait_inbox(pg, "state = 'idle'")
     assert all(before) and stored(pg) == before
-    # A lane that has waited a second for the update's locks backs off briefly, and counts as a problem until it retries.
     wait_until(lambda: problems(pg) == [("degraded", "inbox failures", "in", None)], what="only the dead letter is reported")
     finish_work(stage, receiver, queue, secrets, job)
-    assert releases.installed(pg) == (releases.CURRENT if updated else "1.1")

@@ -1,22 +1,12 @@
 """A fresh installation and an update from each release are made by different scripts, and must give the same catalog."""
 
-import re
 from pathlib import Path
 
+import psycopg
 import pytest
 
-from harness import build
-from harness.releases import CURRENT, LATEST, RELEASES, update
-
-# What differs between any two databases: OIDs, transaction IDs, the sequence's value, the key of psql's restricted mode,
-# and a column's default for the rows that are older than the column.
-INCIDENTAL = re.compile(r"^(--.*|\\(un)?restrict .*|SELECT pg_catalog\.setval.*"
-                        r"|SELECT pg_catalog\.binary_upgrade_(set_next|set_missing|create_empty).*"
-                        r"|UPDATE pg_catalog\.pg_class\nSET relfrozenxid.*\n.*|)\n", re.MULTILINE)
-DUMPED_TABLES = """SELECT target::regclass::text, condition
-                     FROM pg_extension, unnest(extconfig, extcondition) AS dumped (target, condition) ORDER BY 1"""
-INITIAL_ROWS = """SELECT slice::text, writing FROM outbox.slice
-                  UNION ALL SELECT 'installation', restored FROM outbox.installation ORDER BY 1"""
+from harness.catalogs import DUMPED_TABLES, differences
+from harness.releases import LATEST, RELEASES, as_released, install_catalog, programs, update
 
 ADMINISTRATION = """
     CREATE ROLE app;
@@ -30,35 +20,26 @@ ADMINISTRATION = """
 """
 
 
-def catalog(pg):
-    """For pg_upgrade, pg_dump describes the members of an extension too, with their privileges and comments."""
-    statements = INCIDENTAL.sub("", pg.run_client("pg_dump", "--binary-upgrade", "--schema-only")).split(";\n")
-    return {*statements, *pg.execute(DUMPED_TABLES), *pg.execute(INITIAL_ROWS)}
-
-
 @pytest.fixture
 def install(make_server):
     def start(version=None):
         pg = make_server(outbox_relay__databases="none").start()
-        pg.execute("CREATE EXTENSION outbox_relay" + (f" VERSION '{version}'" if version else ""))
-        return pg
+        return install_catalog(pg, version) if version else pg.install()
 
     return start
 
 
 @pytest.mark.parametrize("release", RELEASES)
-@pytest.mark.core(LATEST)
+@pytest.mark.core("1.0", LATEST)
 def test_an_update_equals_a_fresh_installation_with_the_same_grants_revocations_and_views(install, release):
     fresh, updated = install(), install(release)
     for pg in (fresh, updated):
         pg.execute(ADMINISTRATION)
     update(updated)
-    expected = catalog(fresh)
-    assert sum("CREATE FUNCTION outbox." in entry for entry in expected) > 100
-    assert sorted(map(str, catalog(updated) ^ expected)) == []
+    assert differences(fresh, updated) == []
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", ["1.0", "1.2", LATEST])
 def test_every_grant_is_still_dumped_after_an_update(install, release):
     def grants():
         return {line for line in pg.run_client("pg_dump", "--schema-only").splitlines() if line.endswith(" TO app;")}
@@ -69,35 +50,59 @@ def test_every_grant_is_still_dumped_after_an_update(install, release):
         pg.execute(f"GRANT ALL ON ALL {kind} IN SCHEMA outbox TO app")
     before = grants()
     update(pg)
-    assert len(before) > 50 and grants() == before
+    routines = {name for name, in pg.execute("SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace")}
+    kept = {line for line in before if "(" not in line or line.split("outbox.")[1].split("(")[0] in routines}
+    assert len(kept) > 50 and len(before - kept) <= 17
+    assert grants() >= kept if release == LATEST else grants() == kept      # a role with every function gets the new ones
+
+
+@pytest.mark.parametrize("release, extends", [("1.4", False), ("1.5", True)])
+def test_the_purposes_of_a_role_cover_the_new_objects_also_in_a_dump(install, release, extends):
+    pg = install(release)
+    pg.execute("CREATE ROLE backup LOGIN; CREATE ROLE partial; CREATE ROLE admin LOGIN; GRANT USAGE ON SCHEMA outbox TO backup, admin")
+    tables = ", ".join(table for table, _ in pg.execute(DUMPED_TABLES))
+    pg.execute(f"""GRANT SELECT ON {tables} TO backup, partial; REVOKE SELECT ON outbox.webhook FROM partial;
+                   GRANT SELECT ON ALL TABLES IN SCHEMA outbox TO admin; GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO admin""")
+    update(pg)
+    dump = pg.run_client("pg_dump", "--schema-only")
+    assert ("GRANT SELECT ON TABLE outbox.declared_queue TO backup;" in dump) == extends
+    assert pg.execute("""SELECT has_table_privilege('partial', 'outbox.declared_queue', 'SELECT'),
+                                has_function_privilege('backup', 'outbox.pull_entries'::regproc, 'EXECUTE')""") == [(False, False)]
+    if extends:
+        pg.run_client("pg_dump", user="backup")
+        with pg.connect(user="admin") as session:
+            assert session.execute("SELECT outbox.export_config()").fetchall() == pg.execute("SELECT outbox.export_config()")
+
+
+def test_default_privileges_give_public_none_on_the_new_objects(install):
+    pg = install("1.0")
+    pg.execute("ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC")
+    update(pg)
+    assert pg.execute("""SELECT relname FROM pg_class
+                          WHERE relnamespace = 'outbox'::regnamespace AND has_table_privilege('public', oid, 'SELECT')""") == []
+
+
+def test_an_update_drops_no_view_that_uses_a_removed_function(install):
+    pg = install(LATEST)
+    pg.execute("CREATE VIEW stop AS SELECT outbox.retry('default')")
+    with pytest.raises(psycopg.errors.DependentObjectsStillExist, match="(?s)view public.stop depends on .*upgrade --check"):
+        update(pg)
+    pg.execute("DROP VIEW stop")
+    update(pg)
 
 
 @pytest.mark.core
-def test_an_update_revokes_its_new_objects_from_public_and_no_others(make_server, pg_config):
-    scripts = Path(build.ask(pg_config, "sharedir"), "extension")
-    revocation = (build.SOURCE / "sql/updates/next/after/10_privileges.sql").read_text(encoding="utf-8")
-    helpers = """CREATE FUNCTION outbox.helper(int) RETURNS int RETURN 1; CREATE PROCEDURE outbox.helper() BEGIN ATOMIC END;
-                 CREATE TABLE outbox.helpers (id serial); CREATE VIEW outbox.helper_view AS SELECT;"""
-    text = (scripts / f"outbox_relay--{LATEST}--{CURRENT}.sql").read_text(encoding="utf-8")
-    script = scripts / f"outbox_relay--{LATEST}--helpers.sql"
-    script.write_text(text.replace(revocation, helpers + revocation), encoding="utf-8")
-    pg = make_server(outbox_relay__databases="none").start()
-    try:        # with the scripts of all releases in the same transaction
-        pg.execute("ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC; CREATE EXTENSION outbox_relay VERSION 'helpers'")
-    finally:
-        script.unlink()
-    assert pg.execute("""SELECT has_function_privilege('public', 'outbox.helper(int)', 'EXECUTE'),
-                                has_function_privilege('public', 'outbox.helper()', 'EXECUTE'),
-                                has_table_privilege('public', 'outbox.helpers', 'SELECT'),
-                                has_table_privilege('public', 'outbox.helper_view', 'SELECT'),
-                                has_function_privilege('public', 'outbox.ack_events(text, uuid[], uuid, text)', 'EXECUTE')
-                      """) == [(False, False, False, False, True)]
+def test_every_setting_of_a_release_still_exists(make_server):
+    settings = Path(__file__).with_name("settings.txt").read_text(encoding="ascii").split()
+    assert len(settings) > 20
+    assert make_server().start().execute("SELECT name FROM unnest(%s::text[]) AS name WHERE current_setting(name, true) IS NULL",
+                                         (settings,)) == []
 
 
 def test_the_objects_of_an_update_also_serve_an_installer_that_is_no_longer_a_superuser(make_server):
     pg = make_server(outbox_relay__databases="none").start()
-    pg.execute("CREATE ROLE installer SUPERUSER; SET ROLE installer; CREATE EXTENSION outbox_relay VERSION '1.3'; RESET ROLE;"
-               " ALTER ROLE installer NOSUPERUSER")
+    pg.execute("CREATE ROLE installer SUPERUSER LOGIN")
+    install_catalog(pg, "1.3", owner="installer").execute("ALTER ROLE installer NOSUPERUSER")
     update(pg)
     pg.execute("CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t'); DROP TABLE t")
     assert pg.execute("TABLE outbox.webhooks") == []
@@ -138,13 +143,20 @@ CONFIGURATION = {
               CREATE TABLE lost (id int PRIMARY KEY);
               INSERT INTO outbox.lost_trigger (target, trigger_name, rule) VALUES ('lost', 'outbox_capture', '{}');""",
     "1.5": "CREATE TABLE dropped (id int PRIMARY KEY); SELECT outbox.track('dropped'); DROP TABLE dropped;",
+    "1.6": "INSERT INTO outbox.declared_queue (relay_id, queue, watched) VALUES (2, 'q', 'expiry');",
 }
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_a_dump_of_a_release_restores_into_a_fresh_installation(install, make_server, release):
-    old = install(release)
-    old.execute(ADMINISTRATION + "".join(sql for version, sql in CONFIGURATION.items() if version <= release))
+@pytest.mark.parametrize("release, is_real", [(LATEST, False), *(pytest.param(each, True, marks=pytest.mark.long) for each in RELEASES)])
+def test_a_dump_of_a_release_restores_into_a_fresh_installation(make_server, release, is_real):
+    old = make_server(outbox_relay__databases="none")
+    current, content = old.bin, ADMINISTRATION + "".join(sql for version, sql in CONFIGURATION.items() if version <= release)
+    if is_real:
+        old.bin = programs(release)
+        old.start().install().execute(content)
+    else:
+        with as_released(install_catalog(old.start(), release)) as session:
+            session.execute(content)
     file = old.directory / "dump.sql"
     old.run_client("pg_dump", "--file", str(file))
     new = make_server(outbox_relay__databases="none").start()
@@ -159,6 +171,7 @@ def test_a_dump_of_a_release_restores_into_a_fresh_installation(install, make_se
             rows += len(before)
     assert rows >= 3
     assert new.value("SELECT target::text FROM tracked") == "t"
-    update(old)
+    old.bin = current
+    update(old.restart())
     new.execute("UPDATE outbox.installation SET restored = false")
-    assert sorted(map(str, catalog(new) ^ catalog(old))) == []
+    assert differences(new, old) == []

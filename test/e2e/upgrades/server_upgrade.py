@@ -48,7 +48,7 @@ def leave_work(stage):
     """A relay that is in the middle: events settled, one parked, one of a transaction that it has passed by, and a backlog."""
     pg = stage.pg
     stage.broker.declare(stage.queue, binding="item.#")
-    pg.execute("SELECT outbox.create_relay('second', '{\"exchange\": \"second\"}'); SELECT outbox.pause('second')")
+    pg.execute("SELECT outbox.create_relay('second', '{\"exchange\": \"second\"}'); SELECT outbox.pause_destination('relay', 'second')")
     stage.connect_broker()
     with pg.connect(autocommit=False) as late:
         stage.write(200)
@@ -57,7 +57,7 @@ def leave_work(stage):
         pg.execute("SELECT outbox.emit('bad.type', '{}')")
         stage.wait_settled()
         wait_until(lambda: pg.value("SELECT count(*) FROM outbox.parked") == 1, 30, "the event without a queue is parked")
-        pg.execute("SELECT outbox.pause('default')")
+        pg.execute("SELECT outbox.pause_destination('relay', 'default')")
         stage.wait_state("paused")
         late.commit()
     stage.write(300)
@@ -83,7 +83,7 @@ def test_pg_upgrade_keeps_relays_positions_parked_events_and_rules_and_what_was_
 
     stage.broker.declare(stage.queue)
     stage.connect_broker()
-    stage.pg.execute("SELECT outbox.resume('default')")
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'default')")
     stage.write(100)
     report = stage.report()
     assert report.exact() and report.committed == 802, report

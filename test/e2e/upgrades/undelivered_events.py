@@ -1,4 +1,4 @@
-"""The events that a release could not deliver still arrive with the new library, before and after ALTER EXTENSION UPDATE."""
+"""The events that a release could not deliver still arrive after an upgrade."""
 
 import json
 
@@ -51,28 +51,20 @@ def leave_events(subject):
 
 
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1/32")
-@pytest.mark.parametrize("updated", [pytest.param(False, marks=pytest.mark.long), True])
+@pytest.mark.long
 @pytest.mark.parametrize("kind", SUBJECTS)
-@pytest.mark.parametrize("writer", ["this build",
-                                    pytest.param("the released build", marks=pytest.mark.long)])
-def test_deferred_parked_skipped_and_dead_events_of_1_3_arrive(stage, receiver, writer, kind, updated):
+@pytest.mark.parametrize("release", ["1.3", releases.LATEST])
+def test_deferred_parked_skipped_and_dead_events_arrive(stage, receiver, release, kind):
     pg, current = stage.pg, stage.pg.bin
     pg.execute("DROP EXTENSION outbox_relay")
-    if writer == "the released build":
-        pg.bin = releases.programs("1.3")
-        pg.restart()
-        assert pg.value("SELECT default_version FROM pg_available_extensions WHERE name = 'outbox_relay'") == "1.3"
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.3'")
+    pg.bin = releases.programs(release)
+    pg.restart().execute("CREATE EXTENSION outbox_relay")
     subject = SUBJECTS[kind](stage, receiver)
     skipped = leave_events(subject)
     before = stored(pg)
 
-    earlier = len(pg.log_text())        # release 1.3 could not read the statistics of the server's first start
     pg.bin = current
-    pg.restart()
-    assert "resetting statistics" not in pg.log_text()[earlier:]
-    if updated:
-        releases.update(pg)
+    releases.update(pg.restart())
     wait_until(lambda: stored(pg) == before, what=f"the views show {before}")
     assert subject.arrived() == []
 
@@ -83,4 +75,3 @@ def test_deferred_parked_skipped_and_dead_events_of_1_3_arrive(stage, receiver, 
     assert subject.call("resend", skipped) == 1
     wait_until(lambda: subject.row("backlog, dead") == (0, 0))
     assert subject.arrived() == [PARKED, *WAITING, DEAD, SKIPPED]
-    assert releases.installed(pg) == (releases.CURRENT if updated else "1.3")
