@@ -1,5 +1,6 @@
 """What statistics survive, and how they begin anew."""
 
+import struct
 from datetime import timedelta
 
 import psycopg
@@ -50,14 +51,24 @@ def test_counts_begin_anew_after_a_crash(stage):
     assert stage.pg.value(CAPTURED) == 50
 
 
-def test_a_file_of_another_version_is_ignored_and_said_so(stage):
-    relay_some(stage)
-    stage.pg.stop()
-    with open(stage.pg.data / STATS_FILE, "r+b") as file:
-        file.write(b"\xff")
-    stage.pg.start()
-    assert stage.stats()["confirmed"] == 0
-    assert "resetting statistics" in stage.pg.log_text()
+def with_smaller_lanes(saved):
+    """The header has the version, and then the sizes of a lane's and a table's entry."""
+    version, lane_size = struct.unpack_from("II", saved)
+    return struct.pack("II", version, lane_size - 8) + saved[8:]
+
+
+FOREIGN_FILES = {"another version": lambda saved: b"\xff" + saved[1:], "another layout": with_smaller_lanes, "empty": lambda _: b""}
+
+
+def test_a_foreign_file_is_ignored_and_said_so(stage):
+    file = stage.pg.data / STATS_FILE
+    for warnings, (kind, foreign) in enumerate(FOREIGN_FILES.items(), 1):
+        relay_some(stage)
+        stage.pg.stop()
+        file.write_bytes(foreign(file.read_bytes()))
+        stage.pg.start()
+        assert (stage.stats()["confirmed"], stage.pg.execute(CAPTURED), file.exists()) == (0, [], False), kind
+        assert stage.pg.log_text().count("resetting statistics") == warnings, kind
 
 
 def test_reset_stats_lets_the_counts_of_one_relay_or_of_all_begin_anew(stage):
