@@ -43,7 +43,7 @@ def test_filters_lanes_pause_drain_verify_and_stats_work(pg):
 
 
 @pytest.mark.core
-def test_a_poison_event_delays_only_its_key_and_can_be_redriven(pg, note):
+def test_a_poison_event_delays_only_its_key_and_can_be_resent(pg, note):
     trap(pg, 7, "SELECT 1 / (($1 #> '{payload,n}')::int - 50)")
     create_relay(pg, max_attempts=2, on_dead="block")
     emit(pg, 100, 100)

@@ -94,7 +94,7 @@ def test_gone_or_lasting_failure_disables_the_endpoint_and_loses_nothing(pg, rec
 
 
 @pytest.mark.core
-def test_a_rejected_event_delays_only_its_key_and_can_be_redriven(pg, receiver):
+def test_a_rejected_event_delays_only_its_key_and_can_be_resent(pg, receiver):
     receiver.answer = lambda request: 400 if (request.json["entity_id"], request.json["payload"]) == ("1", {"n": 1}) else 200
     create_webhook(pg, receiver, "a", retry_schedule=[3])
     emit(pg, 5, 10)
