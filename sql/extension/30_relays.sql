@@ -62,6 +62,14 @@ CREATE OR REPLACE FUNCTION outbox.pause_relay(name text, reason text) RETURNS vo
 COMMENT ON FUNCTION outbox.pause_relay IS
     'Internal. Pauses a relay at commit. Its lanes wait for outstanding confirms and exit, and events wait in the log.';
 
+-- A row from an old dump has no guarded_at, so only paused_by can tell.
+CREATE OR REPLACE FUNCTION outbox.is_paused_by_guard(name text) RETURNS boolean
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM outbox.relay AS r
+                    WHERE r.name = $1 AND paused AND coalesce(guarded_at = paused_at, paused_by = 'the migration guard'))
+$$;
+COMMENT ON FUNCTION outbox.is_paused_by_guard IS 'Internal. Whether the migration guard has paused the relay, and no user has since.';
+
 CREATE OR REPLACE FUNCTION outbox.resume_relay(name text) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_resume_relay';

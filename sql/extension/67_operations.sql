@@ -7,8 +7,11 @@ BEGIN
     PERFORM outbox.lock_destination(kind, name);
     IF outbox.resting_state(kind, name) = 'paused' THEN
         RAISE NOTICE '% "%" was already paused', kind, name;
-        IF reason IS NULL THEN
-            RETURN;     -- that keeps the earlier reason
+        -- A user's pause keeps its reason. That of a restore or of the migration guard must become the caller's, or
+        -- outbox.apply_config() and the command line would end it.
+        IF reason IS NULL AND NOT (kind = 'relay' AND outbox.is_paused_by_guard(name))
+           AND EXISTS (SELECT FROM outbox.destination_state AS d WHERE (d.kind, d.name) = ($1, $2) AND paused) THEN
+            RETURN;
         END IF;
     END IF;
     CASE kind

@@ -168,8 +168,7 @@ CREATE OR REPLACE FUNCTION outbox.apply_config_to_default(paused jsonb) RETURNS 
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     relay CONSTANT outbox.relay := (SELECT r FROM outbox.relay AS r WHERE name = 'default');
-    -- A row from an old dump has no guarded_at, so only paused_by can tell.
-    is_guarded CONSTANT boolean := relay.paused AND coalesce(relay.guarded_at = relay.paused_at, relay.paused_by = 'the migration guard');
+    is_guarded CONSTANT boolean := outbox.is_paused_by_guard('default');
     is_untouched CONSTANT boolean := CASE WHEN relay.relay_id IS NULL THEN NOT EXISTS (SELECT FROM outbox.dropped_default)
                                           ELSE relay.options = '{}' AND relay.paused_at IS NULL AND relay.resumed_at IS NULL
                                                AND NOT EXISTS (SELECT FROM outbox.progress WHERE relay_id = relay.relay_id) END;

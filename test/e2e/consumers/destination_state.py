@@ -41,7 +41,7 @@ def test_a_pause_or_restore_concerns_one_destination_until_it_is_resumed(
                    " (SELECT id FROM outbox.destination_state WHERE (kind, name) = (%s, %s))", (kind, name))
         assert states(pg) == working | {kind: (False, True)}
         assert pg.value("SELECT outbox.resting_state(%s, %s)", (kind, name)) == "paused"
-        pg.execute("SELECT outbox.pause_destination(%s, %s, 'a test')", (kind, name))
+        pg.execute("SELECT outbox.pause_destination(%s, %s)", (kind, name))
         assert states(pg) == working | {kind: (True, True)}
         wait_shown_as_paused(pg, kind)
         pg.execute("SELECT outbox.resume_destination(%s, %s)", (kind, name))
