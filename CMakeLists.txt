@@ -23,6 +23,7 @@ endif()
 
 find_package(PkgConfig REQUIRED)
 pkg_check_modules(RABBITMQ REQUIRED IMPORTED_TARGET librabbitmq)
+pkg_check_modules(JSON REQUIRED IMPORTED_TARGET nlohmann_json)
 find_package(OpenSSL REQUIRED)
 
 add_library(warnings INTERFACE)
@@ -51,7 +52,6 @@ list(APPEND PLAIN_SOURCES
     src/relay/webhook/credentials.cpp
     src/relay/webhook/event_context.cpp
     src/relay/webhook/header_options.cpp
-    src/relay/webhook/json_members.cpp
     src/relay/webhook/mirror.cpp
     src/relay/webhook/request.cpp
     src/relay/webhook/retry_policy.cpp
@@ -78,7 +78,7 @@ set_target_properties(plain PROPERTIES UNITY_BUILD ON UNITY_BUILD_MODE GROUP)
 target_include_directories(plain PUBLIC src)
 target_compile_options(plain PRIVATE $<$<CXX_COMPILER_ID:GNU>:-Wno-subobject-linkage>)
 target_precompile_headers(plain PRIVATE src/base/precompiled.hpp)
-target_link_libraries(plain PUBLIC PkgConfig::RABBITMQ OpenSSL::SSL resolv PRIVATE warnings)
+target_link_libraries(plain PUBLIC PkgConfig::JSON PkgConfig::RABBITMQ OpenSSL::SSL resolv PRIVATE warnings)
 if(SANITIZE)
     # GCC's maybe-uninitialized goes wrong on instrumented code (GCC bug 105562).
     target_compile_options(plain PUBLIC -fsanitize=${SANITIZE} -fno-sanitize-recover=all -fno-omit-frame-pointer

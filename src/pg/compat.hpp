@@ -12,7 +12,9 @@ extern "C" {
 #include "access/xact.h"
 #include "catalog/pg_subscription.h"
 #include "commands/tablecmds.h"
+#include "common/jsonapi.h"
 #include "funcapi.h"
+#include "mb/pg_wchar.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/clauses.h"
 #include "parser/parser.h"
@@ -336,6 +338,16 @@ inline Jsonb *finish_jsonb_object(JsonbState *state)
     return JsonbValueToJsonb(state->result);
 #else
     return JsonbValueToJsonb(pushJsonbValue(state, WJB_END_OBJECT, nullptr));
+#endif
+}
+
+// For UTF-8. It finds the tokens, but decodes none, so pfree() releases all of it.
+inline JsonLexContext *make_json_lexer(std::string_view json)
+{
+#if PG_VERSION_NUM >= 170000
+    return makeJsonLexContextCstringLen(nullptr, json.data(), json.size(), PG_UTF8, false);
+#else
+    return makeJsonLexContextCstringLen(const_cast<char *>(json.data()), static_cast<int>(json.size()), PG_UTF8, false);
 #endif
 }
 

@@ -6,10 +6,6 @@
 
 namespace outbox::transport {
 
-// Undoes what pasting does to PEM: indentation, quotes, other line ends, and files that are joined within a line.
-// Returns the text as it is unless OpenSSL can read more of it that way.
-std::string tidy_pem(const std::string &text);
-
 // Both throw OptionError unless a TLS client would accept the text.
 void check_client_certificate(const std::string &chain, const std::string &key);
 void check_authorities(const std::string &certificates);

@@ -2,7 +2,6 @@
 
 #include "base/file_kind.hpp"
 #include "transport/error.hpp"
-#include "transport/file_doubt.hpp"
 
 #include <ratio>
 #include <system_error>
@@ -28,8 +27,8 @@ void load_file(const char *what, const std::string &file, Load load)
     const bool hangs = reading_may_hang(file);
     if (!hangs && load(file.c_str()) == 1)
         return;
-    throw Error(Error::Kind::unreachable, std::string("could not load the TLS ") + what + " \"" + file + "\": " +
-                                              (hangs ? "it is a pipe or a device" : tls_problem()) + file_doubt(file));
+    throw Error(Error::Kind::unreachable, std::string("could not load the TLS ") + what + " \"" + file +
+                                              "\": " + (hangs ? "it is a pipe or a device" : tls_problem()));
 }
 
 void set_identity(SSL_CTX *context, const Tls &tls)

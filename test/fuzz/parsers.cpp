@@ -1,12 +1,12 @@
 // libFuzzer: the parsers of option values, broker URLs, credentials and SQL comments. Each accepts its input or throws
 // the error that carries a hint. The first byte chooses the parser.
+#include "base/json_reader.hpp"
 #include "capture/event/sql_comments.hpp"
 #include "inbox/inbox_options.hpp"
 #include "jobs/job_options.hpp"
 #include "relay/broker/queue_options.hpp"
 #include "relay/broker/server_options.hpp"
 #include "relay/webhook/access_token.hpp"
-#include "relay/webhook/json_members.hpp"
 #include "relay/webhook/url.hpp"
 #include "transport/amqp/amqp_url.hpp"
 
@@ -43,17 +43,14 @@ const std::array<std::function<void(const std::string &)>, 16> parsers{
     [](const std::string &text) { webhook::parse_options(options_of(text)); },
     [](const std::string &text) { jobs::parse_replay_options(options_of(text)); },
     [](const std::string &text) { webhook::host_of_url(text); },
-    [](const std::string &text) { webhook::json_children(text); },
+    [](const std::string &text) { read_json_file(text, "values", ""); },
     [](const std::string &text) { webhook::with_target(webhook::encoded_url(text), text); },
     [](const std::string &text) {
         webhook::Routes({.items = {{"*", "string", "PUT /" + text}}}).find({.entity_id = text}, true);
     },
-    [](const std::string &text) {
-        webhook::TokenClient().take({.token_url = text, .client_secret = text.substr(text.size() / 2)},
-                                    {.status = 200, .excerpt = text}, {});
-    },
+    [](const std::string &text) { webhook::TokenClient().take({.status = 200, .excerpt = text}, {}); },
     [](const std::string &text) { transport::parse_amqp_url(text); },
-    [](const std::string &text) { relay::credentials_of_lines(text); },
+    [](const std::string &text) { relay::parse_credentials(text); },
     [](const std::string &text) {
         for (const auto backslash : {capture::Backslash::literal, capture::Backslash::escape})
             capture::find_comment_tag(text, "u", backslash);

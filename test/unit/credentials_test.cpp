@@ -1,5 +1,4 @@
 #include "base/command_output.hpp"
-#include "base/typed_json.hpp"
 #include "relay/broker/credentials_text.hpp"
 #include "base/option_error.hpp"
 
@@ -15,8 +14,9 @@ using Clock = std::chrono::steady_clock;
 
 TEST(CredentialsText, HasTheUserOnOneLineAndThePasswordOnTheNext)
 {
-    for (const char *text : {"relay\np: w\n", "relay\np: w", "relay\r\np: w\r\n", "relay\np: w\n\n"}) {
-        const Credentials read = credentials_of_lines(text);
+    for (const char *text :
+         {"relay\np: w\n", "relay\np: w", "relay\r\np: w\r\n", "relay\np: w\n\n", "#ours\nrelay\np: w\n# end\n"}) {
+        const Credentials read = parse_credentials(text);
         EXPECT_EQ(read.user, "relay") << text;
         EXPECT_EQ(read.password, "p: w") << text;
     }
@@ -26,7 +26,7 @@ TEST(CredentialsText, IsRefusedWithoutAWordOfItIfItIsNotTwoLines)
 {
     for (const char *text : {"", "s3cret", "s3cret\n", "\ns3cret\n", "a\ns3cret\nmore\n"}) {
         try {
-            credentials_of_lines(text);
+            parse_credentials(text);
             ADD_FAILURE() << "accepted: " << text;
         } catch (const OptionError &error) {
             EXPECT_EQ((error.what() + error.hint()).find("s3cret"), std::string::npos);
@@ -40,18 +40,23 @@ TEST(CredentialsText, ASettingIsNeverTakenForTheUser)
          {"RABBITMQ_PASSWORD=s3cret\nDEBUG=1\n", "export SECRET_KEY='s3cret'\nx\n", "DEBUG=1\nRABBITMQ_PASS=s3cret\n",
           "amqp://relay:s3cret@mq/\n# the broker\n", "api_key: s3cret\nx\n", "password: s3cret\nuser: relay\n",
           "[{\"user\":\"relay\",\"password\":\"s3cret\"}]\nx\n"})
-        EXPECT_THROW(credentials_of_lines(text), OptionError) << text;
+        EXPECT_THROW(parse_credentials(text), OptionError) << text;
     for (const std::string user :
          {"CN=relay,O=acme", "MjoxODgwNzc=", "MjoxODgwNw==", "tenant:relay", "relay@example.com"})
-        EXPECT_EQ(credentials_of_lines(user + "\npass=word\n").user, user);
+        EXPECT_EQ(parse_credentials(user + "\npass=word\n").user, user);
 }
 
 TEST(CredentialsText, IsReadAsEditorsSaveIt)
 {
     for (const char *text :
          {"\nrelay\n\n#p w\n \n", "# the broker\nrelay \n#p w\n", "// the broker\nrelay\n#p w", "relay\r#p w\r",
-          "RABBITMQ_USER=relay\t# ours\rRABBITMQ_PASSWORD='#p w'\r", "MQ_USER=relay\nMQ_PASS='#p w'"}) {
-        const Credentials read = credentials_of_lines(text);
+          "RABBITMQ_USER=relay\t# ours\rRABBITMQ_PASSWORD='#p w'\r",
+          "DB_USER=app\r\nDB_PASSWORD=${X}\r\nexport RABBITMQ_USER=\"relay\" # "
+          "ours\r\nRABBITMQ_PASSWORD=old\r\nRABBITMQ_PASSWORD=\"#p w\"\r\n",
+          "#a\r\n// b\r\n/* c */ {\"username\": \"relay\", // d\r\n\"password\": \"#p\\u0020w\"}\r\n",
+          R"({"SecretString": "{\"user\": \"relay\", \"password\": \"#p w\"}"})",
+          R"({"SecretString": "relay\n#p w"})"}) {
+        const Credentials read = parse_credentials(text);
         EXPECT_EQ(read.user, "relay") << text;
         EXPECT_EQ(read.password, "#p w") << text;
     }
@@ -59,30 +64,40 @@ TEST(CredentialsText, IsReadAsEditorsSaveIt)
 
 TEST(CredentialsText, NamesTheCauseAndNeverUsesThoseOfAnotherService)
 {
-    using namespace std::string_literals;
-    const std::pair<std::string, const char *> cases[] = {
-        {"POSTGRES_USER=app\nPOSTGRES_PASSWORD=s3cret\n", "another service"},
-        {"RABBITMQ_USER=relay\nOTHER_USER=app\nOTHER_PASSWORD=s3cret\n", "missing or empty"},
+    const std::pair<const char *, const char *> cases[] = {
+        {"POSTGRES_USER=app\nPOSTGRES_PASSWORD=s3cret\n", "settings, but not RABBITMQ_USER"},
+        {"AMQP_USER=relay\nAMQP_PASSWORD=s3cret\nDEBUG=1\n", "settings, but not RABBITMQ_USER"},
+        {"RABBITMQ_USER=relay\nRABBITMQ_PASS=s3cret\n", "RABBITMQ_PASSWORD is missing or empty"},
+        {"RABBITMQ_USER=\nRABBITMQ_PASSWORD=s3cret\n", "RABBITMQ_USER is missing or empty"},
+        {"RABBITMQ_USER=relay\nRABBITMQ_PASSWORD='s3cret\n", "line 2 of the broker's credentials has no closing quote"},
+        {"RABBITMQ_USER=relay\nRABBITMQ_PASSWORD=\"s3\"cret\"\n", "text after the closing quote"},
+        {"RABBITMQ_USER=relay\nRABBITMQ_PASSWORD=${s3cret}\n", "a variable"},
+        {"RABBITMQ_USER=relay\nRABBITMQ_PASSWORD=\"a #${s3cret}\"\n", "a variable"},
         {" \r\n", "empty"},
         {"relay s3cret\n", "but one"},
-        {"'relay\\ns3cret'\n", "Remove the quotes"},
-        {"RABBITMQ_USER=\nRABBITMQ_PASSWORD=s3cret\n", "missing or empty"},
-        {"\xFF\xFEr\0\n\0s\0\n\0"s, "UTF-16"}};
+        {"#relay\ns3cret\n", "but one"},
+        {"relay\n# the password\n#s3cret\n", "but more"},
+        {"# ours\n{\"user\": \"relay\",\n\"password\": s3cret}", "not valid JSON: line 3: invalid literal"},
+        {R"({"user": "relay", "pass": "s3cret"})", "lack"},
+        {R"({"data": {"user": "relay", "password": "s3cret"}})", "lack"},
+        {R"({"user": "relay", "password": 1.50})", "\"password\" of the broker's credentials is not a string"},
+        {R"({"user": "relay", "password": "s3\u0000cret"})", "zero byte"}};
     for (const auto &[text, cause] : cases) {
         try {
-            credentials_of_lines(text);
+            parse_credentials(text);
             ADD_FAILURE() << "accepted: " << text;
         } catch (const OptionError &error) {
-            EXPECT_NE((error.what() + error.hint()).find(cause), std::string::npos) << error.what();
+            EXPECT_NE(std::string(error.what()).find(cause), std::string::npos) << error.what();
+            EXPECT_EQ((error.what() + error.hint()).find("s3"), std::string::npos) << error.what();
         }
     }
 }
 
-TEST(CredentialsText, IsJsonIfItBeginsWithABrace)
+TEST(CredentialsText, APasswordMayLookLikeJsonOrAVariable)
 {
-    EXPECT_TRUE(looks_like_json(" \n{\"user\": \"a\"}"));
-    EXPECT_FALSE(looks_like_json("user\n{password\n"));
-    EXPECT_FALSE(looks_like_json(""));
+    EXPECT_EQ(parse_credentials("relay\n{\"a\": 1}\n").password, "{\"a\": 1}");
+    for (const std::string value : {"'${a}'", R"("\${a}")"})
+        EXPECT_EQ(parse_credentials("RABBITMQ_USER=relay\nRABBITMQ_PASSWORD=" + value).password, "${a}");
 }
 
 // The error's text; empty: there was none.

@@ -2,14 +2,11 @@
 
 #include "base/json_text.hpp"
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/guard.hpp"
 #include "pg/json_options.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
-#include "relay/webhook_store/endpoint_table.hpp"
-#include "transport/login_doubt.hpp"
 
 #include <limits>
 
@@ -53,14 +50,13 @@ void check_list(const Option &option, std::string_view foreign_wildcards)
 std::vector<std::string> known_types()
 {
     std::vector<std::string> types;
-    if (pg::has_catalog(pg::Catalog::v1_2))
-        log::as_owner([&] {
-            for (const auto &[type] : pg::select<std::string>(R"sql(
-                    SELECT event_type FROM outbox.rules, outbox.captured_types_of(target)
-                     UNION SELECT jsonb_object_keys(event_types) FROM outbox.schema_history WHERE EXISTS (TABLE outbox.rules)
-                     ORDER BY 1)sql"))
-                types.push_back(pg::utf8(type));
-        });
+    log::as_owner([&] {
+        for (const auto &[type] : pg::select<std::string>(R"sql(
+                SELECT event_type FROM outbox.rules, outbox.captured_types_of(target)
+                 UNION SELECT jsonb_object_keys(event_types) FROM outbox.schema_history WHERE EXISTS (TABLE outbox.rules)
+                 ORDER BY 1)sql"))
+            types.push_back(pg::utf8(type));
+    });
     return types;
 }
 
@@ -105,43 +101,6 @@ std::vector<std::string> type_patterns(const std::string &json)
                     patterns.push_back(item.key);
     }
     return patterns;
-}
-
-// Names and templates can have quotes, JSON and spaces for good reasons.
-const char *oddity_of_any_text(std::string_view text)
-{
-    if (has_invisible_character(text))
-        return transport::invisible_oddity;
-    return contains_any(text, {"${"}) ? transport::variable_oddity : nullptr;
-}
-
-// The secret may follow a scheme, such as Bearer. HTTP ignores the spaces around a value.
-const char *oddity_of_login_header(std::string_view value)
-{
-    value = trimmed(value);
-    if (is_one_of(value, {"Basic", "Bearer"}))
-        return "has a scheme, but no credentials";
-    const char *oddity = transport::oddity_of(value);
-    return oddity != nullptr ? oddity : transport::oddity_of(trimmed(value.substr(value.find(' ') + 1)));
-}
-
-void warn_of_oddity(const std::string &subject, const char *oddity)
-{
-    if (oddity != nullptr)
-        pg::warn(subject + " " + oddity, transport::oddity_hint);
-}
-
-// Warns of a value that seems to have been pasted with something extra. Any value may be meant, so none is changed or
-// refused, and any may be secret, so none is quoted.
-void warn_if_pasted(const Option &option)
-{
-    if (option.key == "headers")
-        for (const Option &header : option.items)
-            warn_of_oddity("header \"" + header.key + "\"", webhook::names_secret(header.key)
-                                                                ? oddity_of_login_header(header.text)
-                                                                : oddity_of_any_text(header.text));
-    else if (option.key != "ca") // it is read as it was meant, or refused
-        warn_of_oddity("option \"" + option.key + "\"", oddity_of_any_text(option.text));
 }
 
 } // namespace
@@ -190,7 +149,6 @@ void warn_of_split_keys(const RelayOptions &options)
 void warn_of_likely_mistakes(const std::string &json, const std::string &exchange_type)
 {
     for (const Option &option : pg::options_of_json(json)) {
-        warn_if_pasted(option);
         if (is_one_of(option.key, {"event_types", "entities", "initiator_types"}))
             check_list(option, "#%");
         else if (option.key == "binding_keys" && is_one_of(exchange_type, {"fanout", "headers"}) &&
@@ -208,18 +166,6 @@ void warn_of_likely_mistakes(const std::string &json, const std::string &exchang
                  !is_standard_exchange_type(type))
             warn("exchange type \"" + option.text + "\" is unknown",
                  "Use topic, fanout, direct or headers. The types of plugins start with x-.");
-    }
-}
-
-void warn_of_pasted_secrets(const std::string &json)
-{
-    for (const Option &option : pg::options_of_json(json)) {
-        if (option.key == "auth" && option.json_type == "object")
-            for (const std::string &oddity : webhook::oddities_of(webhook::auth_of(in_database(option.text))))
-                pg::warn("in option \"auth\", " + oddity, transport::oddity_hint);
-        // outbox.webhook_key() reports spaces and quotes at the ends.
-        if (option.key == "secret" && trimmed(option.text) == option.text && option.text.find_first_of("\"'") != 0)
-            warn_of_oddity("the secret", transport::oddity_of(option.text));
     }
 }
 

@@ -10,9 +10,6 @@ namespace outbox::relay {
 // `json`: the options of a relay, inbox, webhook or queue. `exchange_type`: of a queue's relay.
 void warn_of_likely_mistakes(const std::string &json, const std::string &exchange_type = {});
 
-// For "secret" and "auth" among the options (JSON) that a webhook is given. They are stored apart from the others.
-void warn_of_pasted_secrets(const std::string &json);
-
 // For the options of a relay or webhook: a notice for each pattern of "event_types" or "requests" that no rule's
 // events match.
 void notice_unmatched_types(const std::string &json);

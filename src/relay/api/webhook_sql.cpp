@@ -1,10 +1,8 @@
 // The C part of the webhook functions, which creates and alters webhooks. The rest is in sql/extension/40_webhooks.sql.
 // A call stores only options that the worker can parse, and leaves a row in outbox.webhook_change, so the worker
 // reloads that webhook after the commit. C++ regime, inside a transaction.
-#include "base/typed_text.hpp"
 #include "log/as_owner.hpp"
 #include "log/write/append.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
 #include "pg/modules.hpp"
@@ -141,8 +139,6 @@ pg::Value changed_auth(const pg::Value &old, const std::string &changes)
     if (!is_object)
         throw OptionError("option \"auth\" must be an object",
                           R"(For a fixed token, use {"headers": {"Authorization": "Bearer ..."}}.)");
-    if (auth)
-        pg::require_catalog(pg::Catalog::v1_4, "option \"auth\" needs");
     if (auth != old &&
         transport::expiry_of(webhook::auth_of(auth).certificate) < std::chrono::floor<std::chrono::seconds>(wall_now()))
         throw OptionError("the client certificate has expired", "Have a new one issued.");
@@ -181,9 +177,6 @@ void check_webhook(const std::string &name, const std::string &url, const std::s
     const std::string host = webhook::host_of_url(pg::utf8(url));
     const webhook::Auth parsed_auth = webhook::auth_of(auth);
     webhook::check_credentials(parsed_auth, url, parsed);
-    if (const std::string typed = pg::utf8(url); has_invisible_character(typed) || has_unreplaced_variable(typed))
-        pg::warn("the URL of webhook \"" + name + "\" is probably not what you meant",
-                 hint_with_cause(typed, "Correct it with outbox.alter_webhook()."));
     warn_if_not_allowed(host);
     if (parsed_auth.uses_tokens())
         warn_if_not_allowed(webhook::host_of_url(parsed_auth.token_url));
@@ -197,7 +190,6 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
     std::string kept = pg::select_value("SELECT $1::jsonb - '{secret, auth}'::text[]", {options});
     const pg::Value auth = changed_auth(std::nullopt, options);
     check_webhook(name, trimmed_url, kept, auth);
-    warn_of_pasted_secrets(options);
     warn_of_uppercase_uuid(kept);
     notice_unmatched_types(kept);
     kept = with_plain_retention(kept);
@@ -231,8 +223,8 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
         id = pg::select_value<std::int64_t>("SELECT outbox.lock_webhook($1, retry => $2::jsonb ? 'url')",
                                             {name, changes});
         std::tie(url, old_options, old_auth) = pg::select<std::string, std::string, pg::Value>(R"sql(
-            SELECT coalesce(btrim($2::jsonb ->> 'url', E' \t\r\n'), url), options, to_jsonb(w) ->> 'auth'
-              FROM outbox.webhook AS w WHERE webhook_id = $1)sql",
+            SELECT coalesce(btrim($2::jsonb ->> 'url', E' \t\r\n'), url), options, auth::text
+              FROM outbox.webhook WHERE webhook_id = $1)sql",
                                                                                                {id, changes})
                                                    .at(0);
     });
@@ -241,7 +233,6 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
                                            {merge_options(old_options, changes)});
     const pg::Value auth = changed_auth(old_auth, changes);
     check_webhook(name, url, options, auth);
-    warn_of_pasted_secrets(changes);
     notice_unmatched_types(changes);
     options = with_plain_retention(options);
     warn_of_new_function(old_options, options);
@@ -259,7 +250,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
             store_auth(id, auth);
         if (auth != old_auth || changes_way_to_receiver(old_options, options))
             pg::query("SELECT outbox.lock_webhook($1, retry => true)", {name});
-        else if (pg::has_catalog(pg::Catalog::v1_3) && (has_new_secret || may_be_cure(old_options, options)))
+        else if (has_new_secret || may_be_cure(old_options, options))
             pg::change("INSERT INTO outbox.webhook_change (webhook_id, retry, retry_now) VALUES ($1, false, true)",
                        {id});
         if (pg::select_value<bool>("SELECT $1::jsonb ? 'transform' AND NOT $2::jsonb ? 'transform'",

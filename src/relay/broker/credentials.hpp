@@ -11,11 +11,11 @@
 
 namespace outbox::relay {
 
-// The content of the file, or the output of the command. Does not call PostgreSQL. Throws OptionError.
+// The content of the file, or the output of the command: valid UTF-8, without a byte order mark. Needs no transaction.
+// Throws OptionError.
 std::string read_credentials_text(const CredentialsSource &source, std::chrono::steady_clock::time_point deadline);
 
-// Puts them into the URL. A file or an output is either two lines, user and password, or a JSON object with "user" (or
-// "username") and "password". Throws OptionError, pg::Error.
+// Puts them into the URL. Throws OptionError.
 void read_credentials(const CredentialsSource &source, std::chrono::steady_clock::time_point deadline,
                       transport::AmqpUrl *url);
 

@@ -1,4 +1,4 @@
-// User and password as two lines of text, or in .env form. Plain C++.
+// User and password in the forms that docs/how-to/connections.md lists. Plain C++.
 #pragma once
 
 #include <string>
@@ -21,11 +21,7 @@ struct CredentialsSource {
     bool operator==(const CredentialsSource &) const = default;
 };
 
-inline constexpr const char *credentials_form =
-    "Give two lines, user and password; RABBITMQ_USER= and RABBITMQ_PASSWORD= lines; or a JSON object: {\"user\": ..., "
-    "\"password\": ...}.";
-
-// Lines may end with a carriage return, too; the second one needs no end. Throws OptionError, which quotes nothing.
-Credentials credentials_of_lines(std::string_view text);
+// Throws OptionError, which quotes nothing.
+Credentials parse_credentials(std::string_view text);
 
 } // namespace outbox::relay

@@ -3,7 +3,6 @@
 #include "pg/encoding.hpp"
 #include "pg/query.hpp"
 #include "pg/option_sql.hpp"
-#include "transport/file_doubt.hpp"
 
 extern "C" {
 #include "access/reloptions.h"
@@ -61,20 +60,6 @@ std::vector<Option> options_of(List *definitions)
     return options;
 }
 
-// These are no errors, because any text can be a password or a path, and a dump must stay restorable.
-void warn_of_pasted_options(const std::vector<Option> &options)
-{
-    for (const Option &option : options) {
-        const bool is_path = option.key.ends_with("file");
-        if (!is_path && !is_one_of(option.key, {"password", "session_token", "user", "vhost"}))
-            continue;
-        if (const char *oddity = is_path && transport::is_pem_text(option.text)
-                                     ? "is PEM text, not a path"
-                                     : transport::oddity_of(pg::utf8(option.text)))
-            pg::warn("option \"" + option.key + "\" " + oddity, transport::oddity_hint);
-    }
-}
-
 void check(Oid catalog, const std::vector<Option> &options)
 {
     switch (catalog) {
@@ -95,7 +80,6 @@ void check(Oid catalog, const std::vector<Option> &options)
         throw OptionError("foreign-data wrapper outbox_relay does not support foreign tables",
                           "Use the server in the relay option \"server\" instead.");
     }
-    warn_of_pasted_options(options);
 }
 
 } // namespace

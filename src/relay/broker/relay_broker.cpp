@@ -2,7 +2,6 @@
 
 #include "pg/settings.hpp"
 #include "relay/broker/foreign_server.hpp"
-#include "transport/file_doubt.hpp"
 
 namespace outbox::relay {
 
@@ -36,7 +35,7 @@ std::optional<RelayBroker> load_broker(const RelayOptions &options)
     target.tls.key_file = given.key_file.value_or(target.tls.key_file);
     // The error about a missing file would show the key.
     if (target.url.tls && !target.tls.cert_file.empty() &&
-        transport::is_pem_text(target.tls.cert_file + target.tls.key_file))
+        (target.tls.cert_file + target.tls.key_file).find("-----BEGIN") != std::string::npos)
         throw OptionError("tls_cert_file or tls_key_file is PEM text, not a path",
                           "Save the text in a file on the server, and give its path.");
     if (given.verify)

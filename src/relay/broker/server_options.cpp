@@ -1,6 +1,5 @@
 #include "relay/broker/server_options.hpp"
 
-#include "base/typed_text.hpp"
 #include "transport/amqp/amqp_url.hpp"
 
 #include <array>
@@ -146,10 +145,8 @@ std::vector<transport::Endpoint> endpoints_of(const Server &server)
     try {
         return transport::parse_endpoints(server.hosts, static_cast<std::uint16_t>(port));
     } catch (const transport::UrlError &) {
-        throw OptionError(
-            "invalid value for option \"host\": \"" + server.hosts + "\"",
-            hint_with_cause(server.hosts,
-                            "Use a comma-separated list of hosts with optional ports, such as mq1,mq2:5673,[::1]."));
+        throw OptionError("invalid value for option \"host\": \"" + server.hosts + "\"",
+                          "Use a comma-separated list of hosts with optional ports, such as mq1,mq2:5673,[::1].");
     }
 }
 

@@ -1,7 +1,7 @@
 // The client credentials grant of OAuth2 (RFC 6749, section 4.4). Plain C++.
 //
-// A token lives only in the worker's memory. Of a refusal, only the status, the code and the reason are stored or
-// logged, and the secrets that they may repeat are removed first.
+// A token lives only in the worker's memory. Of a refusal, only the status and a standard error code are stored or
+// logged, because any other text of the server may repeat a secret that it was sent.
 #pragma once
 
 #include "relay/webhook/credentials.hpp"
@@ -26,7 +26,7 @@ struct TokenAnswer {
 class TokenClient {
   public:
     transport::HttpRequest request(const Credentials &credentials, std::chrono::milliseconds timeout) const;
-    TokenAnswer take(const Auth &auth, const transport::HttpResponse &response, transport::Clock::time_point now);
+    TokenAnswer take(const transport::HttpResponse &response, transport::Clock::time_point now);
 
   private:
     bool uses_body_ = false;

@@ -1,7 +1,7 @@
 #include "relay/webhook/bulk_response.hpp"
 
+#include "base/json_reader.hpp"
 #include "relay/webhook/http_status.hpp"
-#include "relay/webhook/json_members.hpp"
 
 #include <charconv>
 
@@ -14,14 +14,6 @@ using transport::HttpResponse;
 constexpr int ok = 200;
 constexpr int highest_status = 599;
 
-std::string_view child_named(std::string_view json, const std::string &name)
-{
-    for (const auto &[its_name, value] : json_children(json))
-        if (its_name == name)
-            return value;
-    return {};
-}
-
 // An item is {"status": 201}, or has that inside the name of its action, as in {"index": {"status": 201}}.
 struct Item {
     std::string_view text;
@@ -29,19 +21,18 @@ struct Item {
     int status = 0; // 0: it has no HTTP status
 };
 
-std::vector<Item> items_in(std::string_view body, const std::string &member)
+std::vector<Item> items_in(const JsonValue &array)
 {
     std::vector<Item> items;
-    const std::string_view array = child_named(body, member);
-    for (const auto &[name, item] : json_children(array.starts_with('[') ? array : "")) {
-        const auto members = json_children(item);
-        const bool has_action = members.size() == 1 && members.front().second.starts_with('{');
-        std::string_view text = child_named(has_action ? members.front().second : item, "status");
-        text.remove_prefix(text.starts_with('"') ? 1 : 0);
+    if (array.type != JsonValue::Type::array)
+        return items;
+    for (const JsonValue &item : array.children) {
+        const bool has_action = item.children.size() == 1 && item.children.front().type == JsonValue::Type::object;
+        const std::string &text = (has_action ? item.children.front() : item)["status"].text;
         int status = 0;
         std::from_chars(text.data(), text.data() + text.size(), status);
-        items.push_back({.text = item,
-                         .action = has_action ? members.front().first : "",
+        items.push_back({.text = item.source.empty() ? item.text : item.source,
+                         .action = has_action ? item.children.front().name : "",
                          .status = status >= ok && status <= highest_status ? status : 0});
     }
     return items;
@@ -88,13 +79,12 @@ std::vector<HttpResponse> judge_items(std::vector<HttpResponse> items, const std
     return {};
 }
 
-std::string error_in(const std::string &member, bool must_have_it, std::string_view body)
+std::string error_in(const std::string &member, bool must_have_it, const JsonValue &body)
 {
-    const auto members = json_members(body);
-    const auto found = members.find(member);
-    if (found == members.end())
+    const JsonValue *found = body.find(member);
+    if (found == nullptr)
         return must_have_it ? "the response is not a JSON object with the member \"" + member + "\"" : "";
-    if (relay::is_one_of(found->second, {"false", "null", "0", "", "[]", "{}"}))
+    if (found->children.empty() && relay::is_one_of(found->text, {"false", "null", "0", ""}))
         return "";
     return "the response reports a failure in \"" + member + "\": see outbox.webhook_attempts.response";
 }
@@ -111,16 +101,25 @@ std::vector<HttpResponse> read_bulk_response(const Options &options, std::span<c
     const bool carries_items = transport::has_body(first.route->method) &&
                                (deliveries.size() > 1 || first.content->event_type != ping_type) &&
                                !first.has_effect(Effect::truncate);
+    JsonValue body;
+    try {
+        body = read_json(response.excerpt);
+    } catch (const JsonError &error) {
+        // An object may report a failure in the part that could not be read.
+        if (carries_items || trimmed(response.excerpt).starts_with('{'))
+            response.error = std::string("the response is not valid JSON: ") + error.what();
+        return {};
+    }
     if (!options.items_member.empty()) {
         std::vector<HttpResponse> items;
-        for (const Item &item : items_in(response.excerpt, options.items_member))
+        for (const Item &item : items_in(body[options.items_member]))
             if (carries_items || item.status / 100 > 2)
                 items.push_back(response_of(item, first));
         if (carries_items || !items.empty())
             return judge_items(std::move(items), options.items_member, deliveries.size(), response);
     }
     if (!options.error_member.empty())
-        response.error = error_in(options.error_member, carries_items, response.excerpt);
+        response.error = error_in(options.error_member, carries_items, body);
     return {};
 }
 

@@ -1,7 +1,5 @@
 #include "relay/webhook/credentials.hpp"
 
-#include "base/typed_text.hpp"
-#include "transport/login_doubt.hpp"
 #include "transport/pem.hpp"
 #include "relay/webhook/signature.hpp"
 #include "relay/webhook/url.hpp"
@@ -57,27 +55,6 @@ constexpr relay::KnownOption<Auth> auth_members[] = {
 
 } // namespace
 
-std::vector<std::string> oddities_of(const Auth &auth)
-{
-    auto members = auth.parameters;
-    std::erase_if(members, [](const auto &member) { return looks_like_json(member.second); }); // as "claims" is
-    members.insert(members.begin(), {{"token_url", auth.token_url},
-                                     {"client_secret", auth.client_secret},
-                                     {"client_id", auth.client_id},
-                                     {"scope", auth.scope},
-                                     {"audience", auth.audience}});
-    std::vector<std::string> oddities;
-    for (const auto &[name, value] : members)
-        if (const char *oddity = transport::oddity_of(value))
-            oddities.push_back("\"" + name + "\" " + oddity);
-    return oddities;
-}
-
-bool names_secret(const std::string &name)
-{
-    return contains_any(relay::lowercase(name), {"assertion", "auth", "key", "pass", "secret", "token"});
-}
-
 Auth parse_auth(const std::vector<relay::Option> &members)
 {
     Auth auth;
@@ -85,8 +62,6 @@ Auth parse_auth(const std::vector<relay::Option> &members)
         if (member.json_type != "null")
             relay::set_options(auth_members, {member}, auth);
     auth.token_url = std::string(trimmed(auth.token_url));
-    auth.certificate = transport::tidy_pem(auth.certificate);
-    auth.key = transport::tidy_pem(auth.key);
     const bool names_oauth =
         !(auth.token_url + auth.client_id + auth.client_secret + auth.scope + auth.audience).empty() ||
         !auth.parameters.empty();
@@ -105,10 +80,15 @@ void check_credentials(const Auth &auth, const std::string &url, const Options &
     if ((!auth.certificate.empty() || !options.ca.empty()) && !is_https(url) && !is_https(auth.token_url))
         throw OptionError("a client certificate and the option \"ca\" need HTTPS",
                           "Use a URL that begins with https://.");
+    check_pem(auth, options.ca);
+}
+
+void check_pem(const Auth &auth, const std::string &ca)
+{
     if (!auth.certificate.empty())
         transport::check_client_certificate(auth.certificate, auth.key);
-    if (!options.ca.empty())
-        transport::check_authorities(transport::tidy_pem(options.ca));
+    if (!ca.empty())
+        transport::check_authorities(ca);
 }
 
 std::shared_ptr<const Credentials> make_credentials(std::int64_t webhook, Auth auth, const Options &options)
@@ -121,8 +101,8 @@ std::shared_ptr<const Credentials> make_credentials(std::int64_t webhook, Auth a
         all.append(1, '\0').append(*value);
     for (const auto &[name, value] : auth.parameters)
         all.append(1, '\0').append(name).append("=").append(value);
-    transport::HttpIdentity identity{derived_message_id(all, static_cast<std::size_t>(webhook)),
-                                     transport::tidy_pem(options.ca), auth.certificate, auth.key};
+    transport::HttpIdentity identity{derived_message_id(all, static_cast<std::size_t>(webhook)), options.ca,
+                                     auth.certificate, auth.key};
     const auto expires = transport::expiry_of(auth.certificate);
     return std::make_shared<Credentials>(Credentials{std::move(auth), std::move(identity), expires});
 }

@@ -27,16 +27,10 @@ struct Credentials {
     std::chrono::sys_seconds certificate_expires;
 };
 
-// For each OAuth2 member that looks pasted by mistake, a clause such as: "scope" includes quotes or brackets. Those are
-// still sent as they were given (transport/login_doubt.hpp).
-std::vector<std::string> oddities_of(const Auth &auth);
-
-// Whether a parameter or header of this name probably carries a secret.
-bool names_secret(const std::string &name);
-
-// Both throw OptionError. The check parses certificates, which the worker need not repeat.
+// All throw OptionError. The checks parse certificates, which the worker repeats only to explain a failure.
 Auth parse_auth(const std::vector<relay::Option> &members);
 void check_credentials(const Auth &auth, const std::string &url, const Options &options);
+void check_pem(const Auth &auth, const std::string &ca);
 
 // Null if the webhook has neither option.
 std::shared_ptr<const Credentials> make_credentials(std::int64_t webhook, Auth auth, const Options &options);

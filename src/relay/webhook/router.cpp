@@ -1,10 +1,13 @@
 #include "relay/webhook/router.hpp"
 
+#include "base/deleter.hpp"
+#include "base/json_reader.hpp"
 #include "log/header_names.hpp"
+#include "pg/compat.hpp"
+#include "pg/guard.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/message/message.hpp"
 #include "relay/webhook/event_context.hpp"
-#include "relay/webhook/json_members.hpp"
 
 namespace outbox::webhook {
 
@@ -46,20 +49,49 @@ bool crosses_tenant(const Options &options, const log::EventView &event, const c
                      (*moved != "workspace" && !options.project_id.empty()));
 }
 
+// Whether a JSON string stands for the name. An outbox table's payload may spell it with escapes.
+bool spells(std::string_view string, std::string_view name)
+try {
+    return read_json(string).text == name;
+} catch (const JsonError &) {
+    return false; // half of a surrogate pair, which the type json accepts
+}
+
+// Puts {} in place of "previous_attributes", and of "data" if that is hidden. All other bytes stay as they are. The
+// server's lexer takes whatever the type json does, and needs no stack for nested values.
+std::string without_row_values(std::string_view payload, bool hides_data)
+{
+    JsonLexContext *lexer = pg::call([&] { return pg::compat::make_json_lexer(payload); });
+    const std::unique_ptr<void, Deleter<pfree>> freed(lexer);
+    std::string result;
+    const char *copied = payload.data();
+    std::string_view previous;
+    bool is_hidden = false;
+    for (int depth = 0; pg::call([&] { return json_lex(lexer); }) == JSON_SUCCESS;) {
+        if (lexer->token_type == JSON_TOKEN_END)
+            return result.append(copied, payload.data() + payload.size());
+        const std::string_view token(lexer->token_start, lexer->token_terminator);
+        if (depth == 1 && token == ":") {
+            is_hidden = spells(previous, "previous_attributes") || (hides_data && spells(previous, "data"));
+            if (is_hidden)
+                result.append(copied, token.data() + token.size()).append("{}");
+        } else if (depth == 1 && is_hidden && (token == "," || token == "}")) {
+            copied = token.data();
+        }
+        depth += (token == "{" || token == "[") - (token == "}" || token == "]");
+        previous = token;
+    }
+    return "{}"; // what cannot be read might show the other tenant's values
+}
+
 // The event without what may belong to another tenant; nullopt if the webhook may see all. It points into `payload`.
 std::optional<log::EventView> redacted(const Options &options, log::EventView event, std::string &payload)
 {
     const bool hides_data = crosses_tenant(options, event, log::moved_on_header);
     if (!hides_data && !crosses_tenant(options, event, log::moved_header))
         return std::nullopt;
-    std::size_t copied = 0;
-    for (const auto &[name, value] : json_children(event.payload))
-        if (name == "previous_attributes" || (hides_data && name == "data")) {
-            const auto at = static_cast<std::size_t>(value.data() - event.payload.data());
-            payload.append(event.payload.substr(copied, at - copied)).append("{}");
-            copied = at + value.size();
-        }
-    event.payload = payload.append(event.payload.substr(copied));
+    payload = without_row_values(event.payload, hides_data);
+    event.payload = payload;
     event.initiator_id.reset();
     return event;
 }
@@ -128,7 +160,7 @@ std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTi
     for (const Config *config : configs) {
         if (event.event_type == disabled_type && !scheduler_.endpoints().at(config->id).active())
             continue; // it would arrive when it is no longer true
-        if (!was_parked && !scheduler_.admit(config->id, event, now))
+        if (!was_parked && !scheduler_.admit(config->id, event))
             continue;
         std::string payload;
         if (const auto own = redacted(config->options, event, payload)) {

@@ -1,4 +1,5 @@
-// Turns an event into one delivery per matching endpoint. Its cost does not grow with the number of tenants. Plain C++.
+// Turns an event into one delivery per matching endpoint. Its cost does not grow with the number of tenants. C++
+// regime.
 #pragma once
 
 #include "relay/message/log_identity.hpp"

@@ -1,6 +1,5 @@
 #include "relay/webhook/routes.hpp"
 
-#include "base/typed_text.hpp"
 #include "relay/message/header_templates.hpp"
 #include "relay/webhook/url.hpp"
 
@@ -79,7 +78,9 @@ Routes::Entry Routes::parse(const relay::Option &item)
     require(path.size() <= max_target, "it is longer than " + std::to_string(max_target) + " bytes");
     require(!relay::has_ascii_control(path) && path.find_first_of(" \\#") == std::string_view::npos,
             "spaces, backslashes, # and control characters must be percent-encoded");
-    require(!contains_any(path, {"/:", "${", "{{"}), "write a field as {entity_id}, or percent-encode the :, $ or {");
+    for (const char *foreign_field : {"/:", "${", "{{"})
+        require(path.find(foreign_field) == std::string_view::npos,
+                "write a field as {entity_id}, or percent-encode the :, $ or {");
     if (const std::size_t mark = path.find('?'); mark != std::string_view::npos) {
         entry.query = EventTemplate::parse(path.substr(mark + 1), "requests");
         path = path.substr(0, mark);

@@ -109,6 +109,15 @@ void name_expired_certificate(const Config &config, Attempt &attempt)
         attempt.response.error = attempt.response.problem() + "; the client certificate has expired";
 }
 
+// Restored options have passed no check, and libcurl's error does not say which of them it could not read.
+void name_invalid_pem(const Config &config, transport::HttpResponse &response)
+try {
+    if (config.credentials && response.status == 0)
+        check_pem(config.credentials->auth, config.options.ca);
+} catch (const relay::OptionError &error) {
+    response.error = std::string(error.what()) + ". " + error.hint();
+}
+
 // When an outage begins, earlier requests may still succeed. That does not show that the receiver works.
 bool shows_recovery(const Endpoint &endpoint, const transport::HttpResponse &success)
 {
@@ -245,7 +254,7 @@ void Scheduler::take_token(Endpoint &endpoint, const Credentials &asked_with, co
     endpoint.is_fetching_token = false;
     if (endpoint.config.credentials.get() != &asked_with)
         return;
-    TokenAnswer answer = endpoint.tokens.client.take(asked_with.auth, response, now.steady);
+    TokenAnswer answer = endpoint.tokens.client.take(response, now.steady);
     endpoint.tokens.current = std::move(answer.token);
     const bool is_unavailable = response.status == 0 || response.status / 100 == 5;
     if (auto old = std::exchange(endpoint.tokens.set_aside, nullptr);
@@ -262,6 +271,7 @@ void Scheduler::take_token(Endpoint &endpoint, const Credentials &asked_with, co
                     .response = {.error = std::move(answer.problem),
                                  .retry_after = response.retry_after,
                                  .duration = response.duration}};
+    name_invalid_pem(endpoint.config, attempt.response);
     name_expired_certificate(endpoint.config, attempt);
     note_failure(endpoint, attempt, [&] { return apply_token_failure(endpoint, attempt.response, now.wall); });
     log_attempt(endpoint, std::move(attempt));
@@ -340,6 +350,7 @@ void Scheduler::settle(Endpoint &endpoint, std::span<const Position> deliveries,
         return log_attempt(endpoint, std::move(attempt));
     }
     endpoint.newest_failed_request = std::max(endpoint.newest_failed_request, attempt.response.token);
+    name_invalid_pem(endpoint.config, attempt.response);
     name_expired_certificate(endpoint.config, attempt);
     if (deliveries.size() == 1)
         return fail(endpoint, deliveries.front(), std::move(attempt));

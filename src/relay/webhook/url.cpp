@@ -1,7 +1,6 @@
 #include "relay/webhook/url.hpp"
 
 #include "base/percent_encoding.hpp"
-#include "base/typed_text.hpp"
 #include "relay/message/header_templates.hpp"
 
 #include <arpa/inet.h>
@@ -60,8 +59,8 @@ bool is_host_name(const std::string &host)
     const auto is_allowed = [](unsigned char byte) {
         return byte >= 0x80 ? byte != 0xC2 && byte != 0xE2 : is_letter_digit_or(byte, "-_.");
     };
-    return std::ranges::all_of(host, is_allowed) && !host.starts_with('.') && !contains_any(host, {".."}) &&
-           !has_invisible_character(host);
+    return std::ranges::all_of(host, is_allowed) && !host.starts_with('.') && host.find("..") == std::string::npos &&
+           host.find("\uFEFF") == std::string::npos;
 }
 
 // A number with a leading zero is read as octal, so 10.0.0.010 would be another machine.
@@ -87,7 +86,7 @@ std::string host_of_url(const std::string &url, const std::string &what)
     const auto require = [&](bool condition, const std::string &problem) {
         if (!condition)
             throw relay::OptionError("invalid " + what + ": " + problem,
-                                     hint_with_cause(url, "Use a URL such as https://example.com/hooks."));
+                                     "Use a URL such as https://example.com/hooks.");
     };
     const UrlParts parts = parts_of(url);
     require(relay::is_one_of(relay::lowercase(std::string(parts.scheme)), {"http://", "https://"}),
@@ -95,7 +94,8 @@ std::string host_of_url(const std::string &url, const std::string &what)
     require(url.size() <= max_url, "it is longer than " + std::to_string(max_url) + " bytes");
     require(!relay::has_ascii_control(url) && url.find_first_of(" \\") == std::string::npos,
             "spaces, backslashes and control characters must be percent-encoded");
-    require(!contains_any(parts.login, {"%0", "%1"}), "a % in the login must be written as %25");
+    require(parts.login.find("%0") == std::string_view::npos && parts.login.find("%1") == std::string_view::npos,
+            "a % in the login must be written as %25");
     std::string host(parts.host);
     if (const std::size_t colon = host.rfind(':'); colon != std::string::npos && !host.ends_with(']')) {
         require(relay::whole_number_of(host.substr(colon + 1), 65'535) > 0U,
@@ -125,22 +125,6 @@ std::string encoded_url(std::string_view url)
 bool is_https(const std::string &url)
 {
     return relay::lowercase(url).starts_with("https://");
-}
-
-std::vector<std::string> secrets_of_url(std::string_view url)
-{
-    constexpr std::size_t shortest_key = 16;
-    constexpr std::size_t shortest_value = 4; // unlike the 1 of version=1
-    const UrlParts parts = parts_of(url);
-    std::vector<std::string> secrets{std::string(parts.login)};
-    for (std::size_t begin = 0, end = 0; begin < parts.rest.size(); begin = end) {
-        const bool is_value = parts.rest[begin] == '=';
-        end = parts.rest.find_first_of(is_value ? "&" : "/?=", begin + 1);
-        if (const auto piece = parts.rest.substr(begin + 1, end - begin - 1);
-            piece.size() >= (is_value ? shortest_value : shortest_key))
-            secrets.emplace_back(piece);
-    }
-    return secrets;
 }
 
 std::string with_target(std::string_view url, std::string_view target)

@@ -15,9 +15,6 @@ std::string encoded_url(std::string_view url);
 
 bool is_https(const std::string &url);
 
-// The login, the values of the query, and the segments of the path that are long enough to be a key.
-std::vector<std::string> secrets_of_url(std::string_view url);
-
 // Appends the path of `target` to that of the URL, and its query to the URL's query.
 std::string with_target(std::string_view url, std::string_view target);
 

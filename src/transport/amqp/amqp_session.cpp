@@ -1,7 +1,6 @@
 #include "transport/amqp/amqp_session.hpp"
 
 #include "transport/amqp/send_room.hpp"
-#include "transport/login_doubt.hpp"
 #include "transport/tcp_connect.hpp"
 #include "transport/amqp/tls_connect.hpp"
 #include "transport/waiting_socket.hpp"
@@ -209,8 +208,6 @@ bool Opening::log_in(amqp_sasl_method_enum mechanism)
                            refused.code == AMQP_INVALID_PATH;
         std::string text = "broker refused the login of user \"" + target_.url.shown_user() + "\" to virtual host \"" +
                            target_.url.vhost + "\": " + refused.text;
-        if (refused.code == AMQP_ACCESS_REFUSED)
-            text += login_doubt(target_.url.user, target_.url.password);
         if (refused.code == AMQP_ACCESS_REFUSED && target_.url.user == "guest")
             text += " (a wrong password, or \"guest\" from another machine, which RabbitMQ lets in over loopback only)";
         throw Error(login ? Error::Kind::login : Error::Kind::closed, text);

@@ -4,7 +4,6 @@
 
 #include "base/option_grammar.hpp"
 #include "base/percent_encoding.hpp"
-#include "base/typed_text.hpp"
 #include "transport/amqp/url_parameters.hpp"
 
 #include <algorithm>
@@ -220,13 +219,6 @@ AmqpUrl parse_one(std::string_view text)
     return url;
 }
 
-AmqpUrl parse_typed(std::string_view text)
-try {
-    return parse_one(text);
-} catch (const UrlError &error) {
-    throw UrlError(error.what(), hint_with_cause(text, error.hint()));
-}
-
 } // namespace
 
 std::vector<Endpoint> parse_endpoints(std::string_view text, std::uint16_t default_port)
@@ -245,7 +237,7 @@ AmqpUrl parse_amqp_url(std::string_view text)
     // A semicolon is also legal in a password, but "://" is not.
     const std::size_t next_scheme = text.find("://", text.find("://") + 1);
     const std::size_t end = next_scheme == std::string_view::npos ? next_scheme : text.rfind(';', next_scheme);
-    AmqpUrl url = parse_typed(trimmed(text.substr(0, end)));
+    AmqpUrl url = parse_one(trimmed(text.substr(0, end)));
     if (end == std::string_view::npos)
         return url;
     AmqpUrl others = parse_amqp_url(text.substr(end + 1));

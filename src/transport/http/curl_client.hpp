@@ -3,7 +3,6 @@
 #pragma once
 
 #include "base/descriptor.hpp"
-#include "transport/file_doubt.hpp"
 #include "transport/http/curl_transfer.hpp"
 
 #include <climits>
@@ -292,8 +291,6 @@ inline void CurlClient::finish(CURL *easy, CURLcode result)
         response.retry_after = {};
         response.error = error_of(*transfer, result, config_);
         response.sent_nothing = transfer->sent_nothing();
-        if (result == CURLE_SSL_CACERT_BADFILE)
-            response.error += file_doubt(config_.ca_file);
     }
     curl_multi_remove_handle(multi_.get(), easy);
     transfer->request = {};

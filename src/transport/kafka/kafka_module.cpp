@@ -3,7 +3,6 @@
 #include "base/module.hpp"
 #include "transport/kafka/kafka_producer.hpp"
 #include "transport/kafka/kafka_runs.hpp"
-#include "transport/login_doubt.hpp"
 
 #include <deque>
 #include <map>
@@ -221,8 +220,6 @@ class KafkaPublisher final : public ModulePublisher {
             read_events();
             problem = producer_.last_error().empty() ? rd_kafka_err2str(code) : producer_.last_error();
         } while (Clock::now() < deadline);
-        if (problem.find(login_refusal) != std::string::npos)
-            problem += login_doubt(target_.user, target_.password);
         throw Error(Error::Kind::unreachable,
                     "could not connect to Kafka: " + login_advice(target_, problem) + problem);
     }

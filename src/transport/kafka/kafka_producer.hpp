@@ -4,7 +4,6 @@
 
 #include "transport/error.hpp"
 #include "transport/fields.hpp"
-#include "transport/file_doubt.hpp"
 #include "transport/kafka/kafka_properties.hpp"
 
 #include <condition_variable>
@@ -99,13 +98,8 @@ inline Owned<rd_kafka_t> make_producer(const KafkaProperties &properties, KafkaR
                                  error.size()) == RD_KAFKA_CONF_OK;
     });
     rd_kafka_t *producer = valid ? rd_kafka_new(RD_KAFKA_PRODUCER, config.get(), error.data(), error.size()) : nullptr;
-    if (producer == nullptr) {
-        std::string problem = std::string("could not configure the Kafka client: ") + error.data();
-        for (const auto &[name, value] : properties)
-            if (name.ends_with(".location") && contains_any(error.data(), {name}))
-                problem += file_doubt(value);
-        throw Error(Error::Kind::unreachable, problem);
-    }
+    if (producer == nullptr)
+        throw Error(Error::Kind::unreachable, std::string("could not configure the Kafka client: ") + error.data());
     std::ignore = config.release();            // the producer owns it now
     rd_kafka_set_log_queue(producer, nullptr); // the main queue
     return {producer, rd_kafka_destroy};

@@ -5,7 +5,6 @@
 // sent only after the reply to MULTI, because Redis would execute them one by one if it had refused that.
 #include "base/module.hpp"
 #include "transport/fields.hpp"
-#include "transport/login_doubt.hpp"
 #include "transport/module_target.hpp"
 #include "transport/redis/pipeline.hpp"
 #include "transport/run_pause.hpp"
@@ -134,8 +133,7 @@ Pipeline log_in(const ModuleTarget &target, Clock::time_point deadline)
     const auto call = [&](const Command &command) { return error_of(*pipeline.call(command, deadline)); };
     std::string error = target.user.empty() ? "" : call({"AUTH", target.user, target.password});
     if (!error.empty())
-        throw Error(Error::Kind::login,
-                    "Redis refused the login: " + error + login_doubt(target.user, target.password));
+        throw Error(Error::Kind::login, "Redis refused the login: " + error);
     const std::string database = target.option("database");
     const bool selects = !database.empty() && database != "0";
     error = selects ? call({"SELECT", database}) : call({"PING"});

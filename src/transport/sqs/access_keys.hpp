@@ -2,9 +2,9 @@
 // command. The environment, ~/.aws and metadata services are never consulted. No message quotes what was read.
 #pragma once
 
+#include "base/json_reader.hpp"
 #include "base/option_error.hpp"
 #include "base/option_grammar.hpp"
-#include "base/typed_json.hpp"
 #include "transport/module_target.hpp"
 #include "transport/sqs/text.hpp"
 
@@ -56,34 +56,29 @@ inline WallClock::time_point parse_expiration(const std::string &text)
     return WallClock::from_time_t(std::clamp<std::time_t>(timegm(&fields) - *offset, 0, latest));
 }
 
-inline nlohmann::json with_lowercase_names(const nlohmann::json &json)
-{
-    nlohmann::json members = nlohmann::json::object();
-    if (json.is_object())
-        for (const auto &[name, value] : json.items())
-            members[relay::lowercase(name)] = value;
-    return members;
-}
-
-// AWS's other outputs have the same members in another case, or within "Credentials".
 inline AccessKeys parse_keys(const std::string &text)
 {
-    const std::string document = blank_leading_comments(text);
-    auto json = nlohmann::json::parse(document, nullptr, false);
-    if (json.is_discarded() && looks_like_json(document))
-        throw relay::OptionError("the AWS credentials are not valid JSON" + json_mistake(document), keys_form);
-    json = with_lowercase_names(json);
-    if (!json.contains("accesskeyid") && json.contains("credentials"))
-        json = with_lowercase_names(json["credentials"]);
-    AccessKeys keys{text_of(json, "accesskeyid"), text_of(json, "secretaccesskey"),
-                    text_of(json, json.contains("sessiontoken") ? "sessiontoken" : "token")};
-    if (keys.key_id.empty() || keys.secret.empty())
-        throw relay::OptionError(std::string("the AWS credentials are not in the format of credential_process: ") +
-                                     (json.empty() ? "they are not a JSON object with members"
-                                                   : "a key is missing, empty or not in double quotes"),
-                                 hint_with_cause(text, keys_form));
-    if (json.contains("expiration") && !json["expiration"].is_null())
-        keys.expires_at = parse_expiration(text_of(json, "expiration"));
+    const JsonValue json = read_json_file(text, "the AWS credentials", keys_form);
+    const auto require = [](bool condition, const std::string &problem) {
+        if (!condition)
+            throw relay::OptionError("the AWS credentials are not in the format of credential_process: " + problem,
+                                     keys_form);
+    };
+    const auto member = [&](const std::string &name, bool is_required) {
+        const JsonValue &value = json[name];
+        require(!is_required || !value.text.empty(), "\"" + name + "\" is missing or empty");
+        require(value.type == JsonValue::Type::string || value.type == JsonValue::Type::null,
+                "\"" + name + "\" is not a string");
+        return value.text;
+    };
+    AccessKeys keys{member("AccessKeyId", true), member("SecretAccessKey", true), member("SessionToken", false)};
+    // If these were ignored like other members, temporary keys would pass for permanent ones.
+    for (const JsonValue &other : json.children)
+        require(relay::is_one_of(other.name, {"SessionToken", "Expiration"}) ||
+                    !relay::is_one_of(relay::lowercase(other.name), {"token", "sessiontoken", "expiration"}),
+                "they have a member \"" + other.name + "\"");
+    if (json["Expiration"].type != JsonValue::Type::null)
+        keys.expires_at = parse_expiration(json["Expiration"].text);
     if (keys.expires_at <= WallClock::now())
         throw relay::OptionError("the AWS credentials have expired",
                                  "Check the program that renews them, and this machine's clock.");

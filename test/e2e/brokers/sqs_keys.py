@@ -79,10 +79,10 @@ def test_keys_that_are_denied_access_are_read_again(pg, sqs, moto, code):
     wait_relay(pg, "(confirmed, parked, reconnects) = (1, 0, 0)")
 
 
-def test_the_other_outputs_of_aws_keep_their_session_token(pg, sqs, moto):
+def test_a_file_may_have_a_byte_order_mark_comments_and_crlf(pg, sqs, moto):
     file, keys = pg.directory / "keys.json", moto.assume_role()
-    file.write_text("\ufeff// from the AWS CLI\n" + json.dumps({"Credentials": {
-        "accessKeyId": keys["AccessKeyId"], "secretAccessKey": keys["SecretAccessKey"], "Token": keys["SessionToken"]}}))
+    members = {name: keys[name] for name in ("AccessKeyId", "SecretAccessKey", "SessionToken")} | {"Version": 1}
+    file.write_bytes(f"\ufeff# ours\n// from the AWS CLI\n{json.dumps(members, indent=2)}\n".replace("\n", "\r\n").encode())
     attach(pg, sqs, credentials_file=file)
     wait_relay(pg, "confirmed = 1")
     assert sqs.gateway.requests[-1].headers["x-amz-security-token"] == keys["SessionToken"]
@@ -104,8 +104,10 @@ def test_a_failed_refresh_is_a_warning_until_the_keys_expire(pg, sqs, moto):
 
 
 @pytest.mark.parametrize("text, message", [
-    ("[default]\naws_secret_access_key = hunter2", "not in the format of credential_process"),
-    ('{"AccessKeyId": "a", "SecretAccessKey": hunter2}', "line 1 has a value without double quotes"),
+    ("[default]\naws_secret_access_key = hunter2", "not valid JSON: line 1: invalid literal"),
+    ('{"Credentials": {"AccessKeyId": "a", "SecretAccessKey": "hunter2"}}', '"AccessKeyId" is missing'),
+    ('{"AccessKeyId": "a", "SecretAccessKey": "b", "Token": "hunter2"}', 'they have a member "Token"'),
+    ('{"AccessKeyId": "a", \n"SecretAccessKey": hunter2}', "line 2: invalid literal"),
     ('{"AccessKeyId": "a", "SecretAccessKey": "hunter2", "Expiration": "2020-01-01T00:00:00Z"}', "have expired"),
     ('{"AccessKeyId": "a", "SecretAccessKey": "b", "Expiration": "hunter2"}', "not a valid time"),
     ('{"AccessKeyId": "a", "SecretAccessKey": "b", "SessionToken": "hunter2\\r\\nHost: x"}', "a line break")])

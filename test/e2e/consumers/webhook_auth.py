@@ -8,12 +8,11 @@ import ssl
 import time
 from contextlib import closing
 from textwrap import indent
-from urllib.parse import quote, quote_plus
 
 import psycopg
 import pytest
 
-from harness import processes, releases, roles
+from harness import processes, roles
 from harness.certificates import Authority
 from harness.handlers import emit
 from harness.http_servers import Nginx, TokenServer
@@ -92,9 +91,11 @@ def test_a_receiver_that_refuses_every_token_costs_only_one_more(pg, receiver, t
 
 def test_a_failure_of_the_token_server_is_named_and_uses_no_retry(pg, receiver, tokens):
     answers = {
-        "HTTP status 401, invalid_client: not [redacted]":
+        "HTTP status 401, invalid_client":
             (401, {}, b'{"error": "invalid_client", "error_description": "not very secret"}'),
-        "HTTP status 500, [redacted]": (500, {}, b'{"error": "very secret"}'),
+        "HTTP status 500": (500, {}, b'{"error": "very secret"}'),
+        "HTTP status 200, invalid_scope": refusal("invalid_scope", "very secret", 200),
+        "HTTP status 502": (502, {}, b"[" * 60_000),
         "the response is not a JSON object with an access_token": (200, {}, b'<html>{"nested": {"access_token": "t"}}'),
         "the access_token does not fit into a header": (200, {}, b'{"access_token": "a\\r\\nInjected: 1"}'),
         "the token_type is not Bearer": (200, {}, b'{"access_token": "t", "token_type": "DPoP"}'),
@@ -115,25 +116,6 @@ def test_a_failure_of_the_token_server_is_named_and_uses_no_retry(pg, receiver, 
     assert {token_of(request) for request in receiver.wait(len(answers))} == {"a/b+c"}
 
 
-def test_a_token_servers_reason_is_shown_without_any_spelling_of_a_secret(pg, receiver, tokens):
-    secret = 'Zq+8/K= é%41"w7>>>Xv???3Tj'
-    encoded = quote(secret, safe="")
-    spellings = [secret, encoded, quote_plus(secret), quote(encoded), encoded.replace("%2B", "%2b"), "Url9Key5Hx2Q"]
-    spellings += ["uRL9kEY5hX2q", "".join(f"&#{ord(each)};" for each in secret)]
-    spellings += [encode((before + text).encode()).decode() for encode in (base64.b64encode, base64.urlsafe_b64encode)
-                  for before in ("", "m", "me", "me:") for text in (secret, encoded)]
-    quotations = [form for text in spellings for form in (text, f"'{text[:10]}...'", f"***{text[-10:]}")]
-    reasons = {f"Got {text} from you.\r\nTry again": "Got [redacted] from you. Try again" for text in quotations}
-    reasons["x" * 297 + " " + secret * 500] = "x" * 297 + " [redacted]..."
-    tokens.answer = lambda request: refusal("own_code", [*reasons][int(request.path[1:].partition("?")[0])])
-    for number in range(len(reasons)):
-        create_webhook(pg, receiver, str(number),
-                       auth=tokens.auth | {"token_url": f"{tokens.url}/{number}?key=Url9Key5Hx2Q", "client_secret": secret})
-    emit(pg, 1)
-    assert token_errors(pg) == [f"HTTP status 401, own_code: {shown}" for shown in reasons.values()]
-    assert_hidden(pg, *spellings)
-
-
 def test_a_token_server_may_want_the_credentials_in_the_body_and_further_parameters(pg, receiver, tokens):
     def answer(request):
         if "authorization" in request.headers:
@@ -150,8 +132,7 @@ def test_a_token_server_may_want_the_credentials_in_the_body_and_further_paramet
     assert [request.body for request in tokens.requests] == [form] + [form + b"&client_id=me&client_secret=a%2B%2F%3D"] * 2
     alter_webhook(pg, "w", auth=auth | {"parameters": {"api_key": "Hx2Q9"}})
     emit(pg, 1)
-    assert token_errors(pg) == ["HTTP status 400, invalid_request: No ID; "
-                                "with the credentials in the body: HTTP status 401, invalid_client: [redacted] is old"]
+    assert token_errors(pg) == ["HTTP status 400, invalid_request; with the credentials in the body: HTTP status 401, invalid_client"]
 
 
 def test_a_bearer_token_may_have_another_name(pg, receiver, tokens):
@@ -180,30 +161,47 @@ def test_each_repair_after_a_403_fetches_a_token(pg, receiver, tokens):
     assert len(tokens.requests) == 2 * len(repairs)
 
 
-def test_a_secret_with_a_line_end_is_tried_as_given_and_named_after_a_refusal(pg, receiver, tokens):
+def test_a_secret_with_a_line_end_is_tried_as_given(pg, receiver, tokens):
     tokens.answer = lambda _: 401
     create_webhook(pg, receiver, "w", auth=tokens.auth | {"client_secret": "s3cret\n"})
     emit(pg, 1)
-    assert token_errors(pg) == ['HTTP status 401 ("client_secret" starts or ends with whitespace)']
+    assert token_errors(pg) == ["HTTP status 401"]
     assert tokens.requests[1].body.endswith(b"=s3cret%0A")
 
 
-def test_pasted_pem_is_read_as_it_was_meant(pg, authority):
-    own = authority.issue("pasted", "IP:127.0.0.1")
+def test_pem_may_have_a_byte_order_mark_comments_and_crlf(pg, authority):
+    own = authority.issue("saved", "IP:127.0.0.1")
     ca, other = authority.ca_file.read_text(), authority.issue("unrelated").cert_file.read_text()
-    forms = [lambda text: indent(text, "    "), lambda text: indent(text, "\t").strip(), lambda text: indent(text, "\u00a0"),
-             lambda text: text.replace("\n", "\r"), lambda text: text.replace("\n", "\n\n"), '"{}"'.format,
-             lambda text: text.replace("-\n-", "--")]
+    forms = [lambda text: text.replace("\n", "\r\n"), "\ufeff{}".format, "# ours\n\n{}# end\n".format, str.strip]
     with closing(Receiver(own)) as receiver:
         receiver.socket.context.load_verify_locations(authority.ca_file)
         receiver.socket.context.verify_mode = ssl.CERT_REQUIRED
         for number, form in enumerate(forms):
             create_webhook(pg, receiver, str(number), ca=form(ca + other), auth={key: form(text) for key, text in pem(own).items()})
-        create_webhook(pg, receiver, "second", ca=other + indent(ca, "  "), auth=pem(own))
         create_webhook(pg, receiver, "comment", ca=other + indent(ca, "# "), auth=pem(own))
         emit(pg, 1)
         wait_webhook(pg, "comment", "last_error ~ 'SSL certificate'")
-        assert len(receiver.wait(len(forms) + 1, timeout=20)) == len(forms) + 1
+        assert len(receiver.wait(len(forms), timeout=20)) == len(forms)
+
+
+def test_stored_pem_that_is_indented_is_named_and_its_events_arrive_after_the_repair(pg, authority):
+    own = authority.issue("stored", "IP:127.0.0.1")
+    ca, other = authority.ca_file.read_text(), authority.issue("unrelated").cert_file.read_text()
+    stored = {'option "ca"': (other + indent(ca, "  "), pem(own)),
+              "the client certificate": (ca, pem(own) | {"certificate": indent(pem(own)["certificate"], "  ")}),
+              "the key of the client certificate": (ca, pem(own) | {"key": indent(pem(own)["key"], "  ")})}
+    with closing(Receiver(own)) as receiver:
+        for number, (authorities, auth) in enumerate(stored.values()):
+            create_webhook(pg, receiver, str(number), ca=ca, auth=pem(own))
+            pg.execute("UPDATE outbox.webhook SET options = options || %s, auth = %s"
+                       " WHERE webhook_id = (SELECT outbox.lock_webhook(%s))",
+                       (json.dumps({"ca": authorities}), json.dumps(auth), str(number)))
+        emit(pg, 1)
+        assert [error.partition(" is not valid PEM: ")[0] for error in token_errors(pg)] == [*stored]
+        assert_hidden(pg, pem(own)["key"][100:140].split()[0])
+        for number in range(len(stored)):
+            alter_webhook(pg, str(number), ca=ca, auth=pem(own))
+        assert len(receiver.wait(len(stored), timeout=20)) == len(stored)
 
 
 def test_health_warns_before_the_client_certificate_of_any_destination_expires(with_roles, receiver, authority):
@@ -309,10 +307,12 @@ def test_invalid_credentials_are_refused_at_the_call_without_quoting_them(pg, au
             ({"auth": good | {"key": other["key"]}}, "does not belong"),
             ({"auth": good | {"key": encrypted.stdout}}, "has a passphrase"),
             ({"auth": good | {"key": "/etc/SECRET.key"}}, "not its path"),
-            ({"auth": good | {"certificate": good["certificate"].replace("\n", "\\n")}}, "a backslash and an n"),
+            ({"auth": good | {"certificate": good["certificate"].replace("\n", "\\n")}}, "with its line breaks"),
             ({"auth": good | {"certificate": good["certificate"] + other["certificate"][:500]}}, "not valid PEM"),
-            ({"auth": good | {"key": "${SECRET}"}}, "not replaced"), ({"auth": good | {"key": good["key"][:500]}}, "cut off"),
-            ({"auth": good | {"key": base64.b64encode(good["key"].encode()).decode()}}, "Decode it"),
+            ({"auth": good | {"key": good["key"][:500]}}, "key of the client certificate is not valid PEM"),
+            ({"auth": good | {"key": indent(good["key"], "  ")}}, "without indentation"),
+            ({"ca": good["certificate"] + indent(other["certificate"], "  ")}, "not valid PEM: no start line"),
+            ({"ca": good["certificate"].strip() + other["certificate"]}, "not valid PEM: bad end line"),
             ({"auth": pem(authority.issue("old", expired=True))}, "has expired"),
             ({"ca": good["certificate"] + good["key"]}, "contains a private key"), ({"ca": "ca.pem"}, "not valid PEM")]:
         with pytest.raises(psycopg.errors.InvalidParameterValue, match=error) as raised:
@@ -320,16 +320,6 @@ def test_invalid_credentials_are_refused_at_the_call_without_quoting_them(pg, au
         assert "SECRET" not in str(raised.value) and "MII" not in str(raised.value)
     with pytest.raises(psycopg.errors.InvalidParameterValue, match="need HTTPS"):
         pg.execute("SELECT outbox.create_webhook('w', 'http://example.com', %s)", (json.dumps({"auth": good}),))
-
-
-def test_auth_needs_the_current_catalog(make_server, tokens):
-    pg = make_server().start()
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.3'")
-    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match='option "auth" needs'):
-        create_webhook(pg, tokens, "w", auth=tokens.auth)
-    create_webhook(pg, tokens, "w", body="batch")
-    releases.update(pg)
-    assert alter_webhook(pg, "w", auth=tokens.auth) == {"body": "batch"}
 
 
 def test_nginx_sees_each_webhooks_own_certificate_and_a_ca_is_trusted_by_no_other(pg, receiver, authority):
@@ -438,9 +428,8 @@ def test_a_role_that_keycloak_grants_after_a_403_takes_effect(pg, receiver, note
         create_webhook(pg, receiver, "scope", auth=auth | {"scope": "unknown"})
         emit(pg, 1)
         errors = token_errors(pg)
-        assert errors == ["HTTP status 403", "HTTP status 403",
-                          "HTTP status 401, unauthorized_client: Invalid client or Invalid client credentials",
-                          "HTTP status 400, invalid_scope: Invalid scopes: unknown"]
+        assert errors == ["HTTP status 403", "HTTP status 403", "HTTP status 401, unauthorized_client",
+                          "HTTP status 400, invalid_scope"]
         for client in "retried", "unattended":
             keycloak.grant(client, "writer")
         granted = time.time()

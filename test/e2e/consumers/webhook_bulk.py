@@ -72,6 +72,14 @@ def test_an_item_succeeds_only_with_a_status_that_says_so(brokerless, receiver):
         [(1, "active")] * len(good) + [(0, "failing")] * len(bad))
 
 
+def test_a_failed_item_is_shown_as_the_receiver_wrote_it(brokerless, receiver):
+    item = '{"status" : 400, "id": 123456789012345678901234567890, "at": 1.10}'
+    receiver.answer = lambda _: (200, {}, f'{{"items": [ {item} ]}}'.encode())
+    create_webhook(brokerless, receiver, "w", items_member="items", retry_schedule=[3600])
+    emit(brokerless, 1)
+    wait_until(lambda: brokerless.execute("SELECT response FROM outbox.webhook_attempts") == [(item,)], 10)
+
+
 @pytest.mark.core("1")
 @pytest.mark.parametrize("items_per_event", [1, 2])
 def test_the_events_behind_a_failed_item_are_sent_again_after_it(brokerless, receiver, items_per_event):
@@ -113,13 +121,13 @@ def test_a_truncation_needs_no_item_but_fails_with_a_failed_one(brokerless, rece
 
 
 def test_a_request_without_items_fails_only_with_a_failure_in_either_member(brokerless, receiver):
-    good = ['{"deleted": 0}', '{"id": 1, "items": [{"sku": "a"}, {"status": "shipped"}, {"status": 3}]}',
+    good = ["OK", '{"deleted": 0}', '{"id": 1, "items": [{"sku": "a"}, {"status": "shipped"}, {"status": 3}]}',
             '{"errors": false, "items": [1, 2]}', '{"items": [{"status": 200}]}']
     conflicts = ['{"items": [{"status": 409}]}', '{"errors": true, "items": [{"delete_by_query": {"status": 409}}]}']
     missing = ['{"errors": true, "items": [{"status": 404}]}']
     bad = ['{"items": [{"status": 500}]}', '{"items": [{"sku": "a"}, {"status": 400}]}', '{"errors": true}',
            '{"errors": true, "items": [{"status": 200}]}', '{"errors": true, "items": [{"sku": "a"}]}',
-           '{"items": [{"status": 404}, {"status": 500}]}']
+           '{"items": [{"status": 404}, {"status": 500}]}', '{"message": "\\ud800", "errors": true}']
     pg, bodies = brokerless, good + conflicts + missing + bad
     receiver.answer = lambda request: (200, {}, bodies[int(request.path[-2:])].encode())
     pg.execute("""CREATE TABLE deleted (id int PRIMARY KEY); INSERT INTO deleted VALUES (1); SELECT outbox.track('deleted');

@@ -83,6 +83,19 @@ def test_a_workspace_keeps_the_old_values_of_a_move_between_its_projects(brokerl
         {"project_id": 1, "note": "old"}, {}]
 
 
+def test_hiding_the_old_values_changes_no_other_byte(brokerless, receiver):
+    pg = brokerless
+    value = r'{ "previous_attributes" : [1e400, 1.10, 123456789012345678901234567890], "\u0000}," : ' + "[" * 500 + "]" * 500 + "}"
+    pg.execute("CREATE TABLE t (id int PRIMARY KEY, tenant int, doc json)")
+    pg.execute("INSERT INTO t VALUES (1, 7, %s)", (value.replace("1.10", '"secret"'),))
+    pg.execute("""SELECT outbox.track('t', '{"workspace_id": "tenant"}')""")
+    create_webhook(pg, receiver, "w", workspace_id=8)
+    pg.execute("UPDATE t SET tenant = 8, doc = %s", (value,))
+    payload = '{"data":{"id":1,"tenant":8,"doc":' + value + '},"previous_attributes":{}}'
+    body = receiver.wait(1)[0].body.decode()
+    assert payload in body and "secret" not in body
+
+
 @pytest.mark.parametrize("rule", ["plain", "hidden tenant"])
 def test_a_reconciled_move_shows_no_old_value(brokerless, receiver, rule):
     pg = brokerless
