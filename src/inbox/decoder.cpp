@@ -2,7 +2,7 @@
 
 #include "base/json_text.hpp"
 #include "log/causation.hpp"
-#include "log/utf8.hpp"
+#include "pg/encoding.hpp"
 #include "relay/store/parked_table.hpp"
 
 extern "C" {
@@ -22,7 +22,7 @@ std::string bytea_literal(std::string_view bytes)
 
 std::optional<std::string_view> in_utf8(const pg::Value &value)
 {
-    return value ? std::optional(pg::call([&] { return log::to_utf8(*value); })) : std::nullopt;
+    return value ? std::optional(pg::call([&] { return pg::to_utf8(*value); })) : std::nullopt;
 }
 
 // Bytes that are not text in this database become hexadecimal, so that distinct IDs stay distinct.

@@ -1,7 +1,7 @@
 #include "inbox/processor.hpp"
 
 #include "base/fnv1a.hpp"
-#include "log/utf8.hpp"
+#include "pg/encoding.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/parked_table.hpp"
 #include "worker/worker.hpp"
@@ -27,7 +27,7 @@ constexpr std::size_t parking_batch = 1000;
 
 relay::HandlerCall call_of(const InboxItem &item)
 {
-    return {pg::call([&] { return log::to_utf8(item.envelope); }), item.depth};
+    return {pg::call([&] { return pg::to_utf8(item.envelope); }), item.depth};
 }
 
 std::uint64_t key_of(const InboxItem &item)

@@ -12,7 +12,7 @@
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/search_path.hpp"
 #include "capture/rule/sql_tokens.hpp"
-#include "log/utf8.hpp"
+#include "pg/encoding.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/text_view.hpp"
 
@@ -185,7 +185,7 @@ const char *filter_path(Rule rule)
 bool is_wanted(const Backfill &backfill, const log::NewEvent &event)
 {
     const auto view = [](const text *value) {
-        return value != nullptr ? std::optional(log::to_utf8(pg::view_of(value))) : std::nullopt;
+        return value != nullptr ? std::optional(pg::to_utf8(pg::view_of(value))) : std::nullopt;
     };
     return backfill.is_wanted({.event_type = view(event.event_type).value_or(""),
                                .entity_type = view(event.entity_type),

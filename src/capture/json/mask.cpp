@@ -1,6 +1,6 @@
 #include "capture/json/mask.hpp"
 
-#include "log/utf8.hpp"
+#include "pg/encoding.hpp"
 #include "pg/settings.hpp"
 
 extern "C" {
@@ -52,7 +52,7 @@ ValueFormat mask_format(const ValueFormat &plain, const char *way)
 void write_sha256(StringInfo out, const ValueFormat &plain, Datum value)
 {
     const text *shown = value_to_text(plain, value);
-    const bytea *message = salted(required_salt(), log::to_utf8({VARDATA_ANY(shown), VARSIZE_ANY_EXHDR(shown)}));
+    const bytea *message = salted(required_salt(), pg::to_utf8({VARDATA_ANY(shown), VARSIZE_ANY_EXHDR(shown)}));
     const bytea *hash = DatumGetByteaPP(DirectFunctionCall1(sha256_bytea, PointerGetDatum(message)));
     append_bytes(out, "\"", 1);
     for (int i = 0; i < PG_SHA256_DIGEST_LENGTH; i++)

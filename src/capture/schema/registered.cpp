@@ -2,8 +2,8 @@
 
 #include "capture/schema/validator.hpp"
 #include "capture/rule/schema_history.hpp"
-#include "log/utf8.hpp"
 #include "pg/attempt.hpp"
+#include "pg/encoding.hpp"
 #include "pg/guard.hpp"
 #include "pg/jsonb_size.hpp"
 #include "pg/modules.hpp"
@@ -70,7 +70,7 @@ std::unique_ptr<Validator> compile(Jsonb *schema, bool is_registering)
         constexpr std::size_t limit = Validator::max_schema_kilobytes * 1024;
         if (pg::call([&] { return pg::least_text_size(schema, limit); }) > limit)
             throw std::invalid_argument("it is larger than " + std::to_string(Validator::max_schema_kilobytes) + " kB");
-        const std::string_view json = pg::call([&] { return log::to_utf8(JsonbToCString(nullptr, &schema->root, 0)); });
+        const std::string_view json = pg::call([&] { return pg::to_utf8(JsonbToCString(nullptr, &schema->root, 0)); });
         return std::unique_ptr<Validator>(create(json, {matches, pattern_problem, check_interrupts, is_registering}));
     } catch (const pg::Error &) {
         throw;
@@ -141,7 +141,7 @@ void apply_registered_schema(log::NewEvent *event)
         OidIsValid(history) ? pg::entry([&] { return cache.find(history, pg::view_of(event->event_type)); }) : nullptr;
     if (entry == nullptr)
         return;
-    const std::string_view payload = log::to_utf8(pg::view_of(event->payload));
+    const std::string_view payload = pg::to_utf8(pg::view_of(event->payload));
     const char *path = nullptr;
     const char *reason = nullptr;
     pg::entry([&] {

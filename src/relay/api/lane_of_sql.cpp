@@ -1,7 +1,7 @@
 // outbox.lane_of() and lane_of_key(): which lane of a relay an event belongs to, for the functions and views that show
 // events. The lanes themselves ask the same two questions, the filter and lane_of(), of the same classes.
-#include "log/utf8.hpp"
 #include "pg/extension.hpp"
+#include "pg/encoding.hpp"
 #include "pg/guard.hpp"
 #include "relay/message/ordering_key.hpp"
 #include "relay/store/relay_table.hpp"
@@ -34,7 +34,7 @@ Text text_of(FunctionCallInfo fcinfo, int number)
     if (PG_ARGISNULL(number))
         return {true, {}};
     const text *argument = PG_GETARG_TEXT_PP(number);
-    return {false, log::to_utf8({VARDATA_ANY(argument), VARSIZE_ANY_EXHDR(argument)})};
+    return {false, pg::to_utf8({VARDATA_ANY(argument), VARSIZE_ANY_EXHDR(argument)})};
 }
 
 struct Texts {

@@ -2,7 +2,7 @@
 
 #include "base/handler_error.hpp"
 #include "log/causation.hpp"
-#include "log/utf8.hpp"
+#include "pg/encoding.hpp"
 #include "pg/roles/user_code.hpp"
 #include "worker/worker.hpp"
 
@@ -36,7 +36,7 @@ HandlerFailure failure_of(const std::string &noun, const pg::Error &error)
             "with outbox.backfill(), or emit a corrected event. Discard the dead letter only after that has arrived.";
     }
     in_transaction("recording a failure", [&] {
-        const std::string_view message = pg::call([&] { return log::to_utf8(cause); });
+        const std::string_view message = pg::call([&] { return pg::to_utf8(cause); });
         failure.error = handler_error_text(noun, message.substr(0, max_error_size), unpack_sql_state(error.sqlstate()));
     });
     return failure;

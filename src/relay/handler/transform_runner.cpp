@@ -1,7 +1,7 @@
 #include "relay/handler/transform_runner.hpp"
 
-#include "log/utf8.hpp"
 #include "pg/array.hpp"
+#include "pg/encoding.hpp"
 #include "pg/jsonb_size.hpp"
 #include "relay/handler/failure.hpp"
 #include "relay/handler/sandbox.hpp"
@@ -71,7 +71,7 @@ bool receive(TupleTableSlot *row, DestReceiver *self)
         return true;
     MemoryContext executor = MemoryContextSwitchTo(receiver->memory);
     const std::string_view body =
-        log::to_utf8(text_of(result, TupleDescAttr(row->tts_tupleDescriptor, 0)->atttypid, receiver->room));
+        pg::to_utf8(text_of(result, TupleDescAttr(row->tts_tupleDescriptor, 0)->atttypid, receiver->room));
     require_room(body.size(), receiver->room);
     receiver->room -= body.size();
     receiver->bodies.push_back(body);
