@@ -43,7 +43,7 @@ class InboxStore {
     void remove(const Parked &parked) const;
     // Schedules the next attempt, or dead-letters the event. Returns whether it is dead.
     bool charge(std::int64_t row, KeyHash key_hash, const relay::HandlerFailure &failure, Blame blame = {}) const;
-    // Restores the schedule after a user has redriven or discarded events.
+    // Restores the schedule after a user has resent or discarded events.
     void reschedule() const;
     std::size_t count_parked() const;
     // Whether a scheduled event has not been attempted yet.

@@ -1,6 +1,5 @@
 #include "relay/store/tally_table.hpp"
 
-#include "log/as_owner.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
 
@@ -28,11 +27,10 @@ void record_tally(int relay_id, int lane, const Tally &tally)
     record_discarded(relay_id, tally.discarded_);
 }
 
-// As the owner, because a role that may discard events need not have rights on that table.
 void record_discarded(int relay_id, const std::vector<std::int64_t> &ids)
 {
     if (!ids.empty())
-        log::as_owner([&] { pg::select<>("SELECT outbox.record_undelivered($1, 'discarded', $2)", {relay_id, ids}); });
+        pg::select<>("SELECT outbox.record_undelivered($1, 'discarded', $2)", {relay_id, ids});
 }
 
 } // namespace outbox::relay

@@ -7,9 +7,8 @@ from contextlib import ExitStack
 import psycopg
 import pytest
 
-from harness import roles
+from harness import releases, roles
 from harness.postgres import Postgres
-from harness.releases import update
 from harness.waiting import wait_blocked
 
 TENANT = """
@@ -96,9 +95,10 @@ def test_a_rule_that_is_newer_than_the_snapshot_is_guarded(pg: Postgres) -> None
 
 def test_the_rules_of_1_4_are_guarded_before_and_after_the_update(make_server: Callable[..., Postgres]) -> None:
     pg = make_server(outbox_relay__databases="none").start()
-    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '1.4'; {SCHEMA} {MANUAL}")
+    with releases.as_released(releases.install_catalog(pg, "1.4")) as session:
+        session.execute(SCHEMA + MANUAL)
     assert_guarded(pg)
-    update(pg)
+    releases.update(pg)
     assert_guarded(pg)
 
 

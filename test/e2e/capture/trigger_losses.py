@@ -5,9 +5,8 @@ from collections.abc import Callable
 import psycopg
 import pytest
 
-from harness import node
+from harness import node, releases
 from harness.postgres import Postgres
-from harness.releases import update
 
 SCHEMA = """
     CREATE ROLE app LOGIN;
@@ -248,13 +247,12 @@ def test_a_clean_restore_leaves_no_problem_and_a_dump_keeps_one(pg: Postgres) ->
 
 
 @pytest.mark.parametrize("release", ["1.0", "1.3"])
-def test_an_older_catalog_warns_and_its_update_finds_the_loss(make_server: MakeServer, release: str) -> None:
+def test_the_update_finds_a_loss_that_the_release_could_not_record(make_server: MakeServer, release: str) -> None:
     pg = make_server(outbox_relay__databases="none").start()
-    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'; {SCHEMA}")
-    assert warnings_of(pg, DROP_ROW) == [warning(ROW)]
-    pg.execute("CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
-    assert warnings_of(pg, "ALTER TABLE t RENAME TO u; CREATE TABLE t ()", "postgres") == ['the new table "t" is not tracked']
-    update(pg)
+    with releases.as_released(releases.install_catalog(pg, release)) as session:
+        session.execute(SCHEMA)
+    pg.execute(DROP_ROW)
+    releases.update(pg)
     assert problems(pg) == missing(ROW)
     assert "is missing" in pg.value("SELECT reason FROM outbox.track_schema('public') WHERE target = 'orders'::regclass")
     pg.execute(REPAIR)

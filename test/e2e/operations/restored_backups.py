@@ -171,9 +171,8 @@ def test_a_crash_before_the_first_keeper_and_a_lack_of_worker_slots_change_nothi
 
 def test_an_updated_database_is_paused_only_after_it_has_opted_in(make_server, receiver):
     pg = make_server(**LOOPBACK).start()
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.5'")
+    releases.update(releases.install_catalog(pg, "1.5"))
     create_webhook(pg, receiver, "w")
-    releases.update(pg)
     copy = backup_of(pg, make_server, outbox_relay__pause_restored="on").start()
     assert delivers(copy, receiver) and delivers(copy.restart(), receiver)
     assert not delivers(backup_of(copy, make_server).start(), receiver)
@@ -185,7 +184,7 @@ def test_an_updated_database_is_paused_only_after_it_has_opted_in(make_server, r
 @pytest.mark.parametrize("version, is_protected", [("1.5", False), ("1.6", True)])
 def test_a_full_dump_keeps_the_choice(make_server, version, is_protected):
     pg = make_server().start()
-    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")
+    releases.install_catalog(pg, version)
     pg.execute("CREATE DATABASE copy")
     pg.run_client("pg_dump", "-Fc", "-f", pg.directory / "dump")
     pg.run_client("pg_restore", "--exit-on-error", "-d", "copy", pg.directory / "dump")

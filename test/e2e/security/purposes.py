@@ -8,7 +8,7 @@ from psycopg import errors
 
 from harness.pages import blocks, examples, run_sql, section
 from harness.receiver import create_webhook, wait_webhook
-from harness.releases import update
+from harness.releases import install_catalog, update
 from harness.roles import run
 from harness.waiting import wait_until
 
@@ -18,8 +18,6 @@ PURPOSES = re.findall(r"^\| `(\w+)` \|", section(PAGE, "## Purposes"), re.MULTIL
 FOR_SUPERUSERS = {"create_relay", "alter_relay", "drop_relay", "force_drop_relay", "export_config", "apply_config", "archive_to",
                   "capture_replicated", "grant_access"}
 USE_THE_BROKERS_CREDENTIALS = {"create_inbox", "alter_inbox", "drop_inbox", "declare_queue"}
-OLDER_NAMES = {"pause", "resume", "retry", "skip", "redrive", "discard", "drain",
-               *(f"{verb}_{kind}" for verb in ("pause", "resume", "redrive", "discard") for kind in ("inbox", "webhook"))}
 
 OBJECTS = """(SELECT proname::text, proacl, obj_description(oid, 'pg_proc') NOT LIKE 'Internal. %%'
                 FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
@@ -67,8 +65,8 @@ def call(pg, role, *calls):
 def test_every_public_function_and_view_has_a_purpose_or_a_reason_to_have_none(pg):
     public = {name for name, in pg.execute(f"SELECT name FROM {OBJECTS} WHERE is_public IS NOT FALSE")}
     granted = {name for role in (*PURPOSES, "-") for name, _ in privileges(pg, role)}
-    assert public - granted == FOR_SUPERUSERS | USE_THE_BROKERS_CREDENTIALS | OLDER_NAMES
-    assert privileges(pg, "pg_monitor") - privileges(pg, "operator") == {("drain", "EXECUTE")}
+    assert public - granted == FOR_SUPERUSERS | USE_THE_BROKERS_CREDENTIALS
+    assert privileges(pg, "pg_monitor") - privileges(pg, "operator") == set()
 
 
 def test_a_migration_sets_rules_an_application_emits_and_a_test_reads_the_events(pg):
@@ -192,13 +190,15 @@ def test_a_call_can_be_repeated_concurrently_and_be_taken_back(pg):
 
 def test_an_update_widens_no_grant_until_the_call(make_server):
     pg = make_server(outbox_relay__databases="none").start()
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.4'; CREATE ROLE oncall; GRANT USAGE ON SCHEMA outbox TO oncall;"
+    install_catalog(pg, "1.4")
+    pg.execute("CREATE ROLE oncall; GRANT USAGE ON SCHEMA outbox TO oncall;"
                " GRANT EXECUTE ON ALL ROUTINES IN SCHEMA outbox TO oncall")
     before = privileges(pg, "oncall")
     update(pg)
+    kept = {(name, privilege) for name, privilege in before if pg.execute("SELECT 1 FROM pg_proc WHERE proname = %s", (name,))}
     # The role could export and apply the configuration. These new parts of that run with its own privileges.
     parts = ["foreign_login", "pull_entries", "replace_foreign_options", "has_destination", "apply_pull_entry"]
     assert pg.execute("SELECT DISTINCT prosecdef FROM pg_proc WHERE proname = ANY (%s)", (parts,)) == [(False,)]
-    assert privileges(pg, "oncall") == before | {(name, "EXECUTE") for name in parts}
+    assert privileges(pg, "oncall") == kept | {(name, "EXECUTE") for name in parts}
     pg.execute("SELECT outbox.grant_access('oncall', 'operator')")
-    assert privileges(pg, "oncall") > before | {("destination_status", "EXECUTE")}
+    assert privileges(pg, "oncall") > kept | {("destination_status", "EXECUTE")}
