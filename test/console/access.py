@@ -11,7 +11,7 @@ import pytest
 from flask.sessions import session_json_serializer
 from itsdangerous import URLSafeTimedSerializer
 
-from harness import sql_edition
+from harness import releases, sql_edition
 from harness.handlers import emit
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
@@ -133,13 +133,13 @@ def test_a_payload_that_is_not_utf8_does_not_fail_the_list(pg, password):
     assert "caf\ufffd" in logged_in(pg, password, "bytes").get("/events?tenant=&type=t.*").text
 
 
-def test_the_pages_also_serve_version_1_2(pg, receiver, password):
-    pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.2';"
-               " GRANT pg_monitor TO oncall; GRANT SELECT ON outbox.event TO oncall")
-    create_webhook(pg, receiver, "a")
+def test_each_page_and_button_names_the_update_of_an_outdated_extension(pg, password):
+    pg.execute("DROP EXTENSION outbox_relay CASCADE")
+    releases.install_catalog(pg, "1.2")
     client = logged_in(pg, password)
-    assert {client.get(path).status_code for path in ("/", "/destination?kind=webhook&name=a", "/events", "/tables")} == {200}
-    assert "ALTER EXTENSION outbox_relay UPDATE" in client.post("/resume", data={"kind": "webhook", "name": "a"}).text
+    for response in (*map(client.get, ("/", "/plot", "/destination?kind=webhook&name=a", "/events", "/tables")),
+                     client.post("/resume", data={"kind": "webhook", "name": "a"})):
+        assert response.status_code == 503 and "version 1.2" in response.text and "outbox-relay upgrade" in response.text
 
 
 def test_a_session_ends_with_a_logout_or_a_new_password_but_survives_an_outage(pg, start_console, password):
@@ -197,7 +197,7 @@ def test_an_action_needs_a_post_with_its_token_a_selection_and_the_privilege(pg,
     assert guest.open("/dead-letters") == 403 and guest.open("/destination?kind=webhook&name=a") == 200
     assert pg.value("SELECT count(*) FROM outbox.dead_letters") == 1
 
-    pg.execute("SELECT outbox.pause_webhook('a')")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     assert operator.post("/resend", **form) == 200
     assert "Resent 1 dead letter." in operator.text
     assert "Call outbox.resume_destination('webhook', 'a')" in html.unescape(operator.text)
@@ -217,7 +217,7 @@ def test_unknown_host_names_are_refused_and_every_response_has_the_policy(start_
         assert (client.headers["Cache-Control"] == "no-store") == ("static" not in path)
 
 
-def test_bad_addresses_and_an_older_extension_get_a_clear_page(pg, start_console, password):
+def test_bad_addresses_and_a_missing_extension_get_a_clear_page(pg, start_console, password):
     pg.execute("CREATE TABLE t (id uuid PRIMARY KEY); SELECT outbox.track('t')")
     client = Client(start_console())
     client.log_in("oncall", password)
@@ -231,9 +231,9 @@ def test_bad_addresses_and_an_older_extension_get_a_clear_page(pg, start_console
             "/webhook/edit?name=gone": (404, "no such webhook"), "/plot?kind=relay&name=gone": (404, "does not exist"),
             "/event?id=ffffffff-ffff-4fff-8fff-ffffffffffff": (200, "not found in the log")}.items():
         assert client.open(path) == status and text in client.text, path
-    pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.1'; GRANT pg_monitor TO oncall")
-    assert client.open("/") == 503 and "ALTER EXTENSION outbox_relay UPDATE" in client.text
-    pg.execute(f"DROP EXTENSION outbox_relay CASCADE; DROP SCHEMA IF EXISTS outbox CASCADE; {sql_edition.SCRIPT}")
+    pg.execute("DROP EXTENSION outbox_relay CASCADE")
+    assert client.open("/") == 503 and "CREATE EXTENSION outbox_relay" in client.text
+    pg.execute(f"DROP SCHEMA IF EXISTS outbox CASCADE; {sql_edition.SCRIPT}")
     assert client.open("/") == 503 and "second server" in client.text and "EXTENSION" not in client.text
 
 

@@ -6,19 +6,6 @@ from outbox_relay.admin.session import Connection, Row
 STATUS = """
     SELECT kind, name, lane, severity, condition, problem, since, detail, ordinality AS place
       FROM outbox.destination_status() WITH ORDINALITY"""
-# Before version 1.5, or without a grant on that function, there are only the problems and the states of webhooks.
-OLDER_STATUS = """
-    SELECT *, rank() OVER (ORDER BY severity DESC, kind = 'webhook', condition) AS place
-      FROM (SELECT kind, name, lane, severity, 'working' AS condition, problem, NULL::timestamptz AS since, p.detail
-              FROM outbox.problems() AS p JOIN outbox.destinations ON name = relay AND kind <> 'webhook'
-             WHERE kind = coalesce(substring(problem FROM '^(inbox|pull|subscription) '), 'relay')
-            UNION ALL
-            SELECT 'webhook', name, NULL, 'degraded', 'losing', 'webhook overflow', dropped_at, NULL
-              FROM outbox.webhooks WHERE dropped_at IS NOT NULL
-            UNION ALL
-            SELECT 'webhook', name, NULL, 'degraded', CASE WHEN state IN ('failing', 'disabled') THEN 'stalled' ELSE 'working' END,
-                   'webhook failures', since, NULL
-              FROM outbox.webhooks WHERE state IN ('failing', 'disabled') OR dead > 0) AS problems"""
 
 # Each destination has one row, with its worst problem. outbox.problems() adds those of the database and of Citus workers.
 # Its first row of a kind repeats the status; further ones come from those workers.
@@ -39,15 +26,13 @@ PROBLEMS = """
      ORDER BY severity DESC, place, problem, name, lane"""
 
 # A loss is a problem until the destination is resumed. Its count of lost events stays.
-# to_jsonb() reads the columns of version 1.4 where they exist.
 DESTINATIONS = """
     SELECT kind, name, state, detail, backlog, now() - oldest_pending AS waiting, dead, delivered, last_error, last_error_at,
            consumer, host, workspace_id, project_id, coalesce(lost, 0) AS lost, reports_loss, place,
            CASE kind WHEN 'inbox' THEN backlog ELSE coalesce(parked, 0) END AS parked,
            CASE WHEN state <> 'paused' THEN failing_since END AS failing_since
-      FROM (SELECT kind, name, state, detail, backlog, oldest_pending, dead, delivered, last_error,
-                   (to_jsonb(d) ->> 'last_error_at')::timestamptz AS last_error_at, to_jsonb(d) ->> 'consumer' AS consumer
-              FROM outbox.destinations AS d WHERE kind <> 'webhook'
+      FROM (SELECT kind, name, state, detail, backlog, oldest_pending, dead, delivered, last_error, last_error_at, consumer
+              FROM outbox.destinations WHERE kind <> 'webhook'
             UNION ALL
             SELECT kind, name, state, detail, backlog, oldest_pending, dead, delivered, NULL, NULL, NULL
               FROM outbox.destinations WHERE kind = 'webhook') AS destinations
@@ -61,14 +46,13 @@ DESTINATIONS = """
                    FROM status GROUP BY kind, name) AS judged USING (kind, name)"""
 WORST_FIRST = "ORDER BY place, state = 'paused' OR lost > 0 DESC, backlog DESC NULLS LAST, kind, name"
 WEBHOOK_DETAILS = """
-    SELECT name, state, since, host, workspace_id, project_id, options,
-           last_error, (to_jsonb(w) ->> 'last_error_at')::timestamptz AS last_error_at
-      FROM outbox.webhooks AS w WHERE name = ANY (%(names)s)"""
+    SELECT name, state, since, host, workspace_id, project_id, options, last_error, last_error_at
+      FROM outbox.webhooks WHERE name = ANY (%(names)s)"""
 
 
-def with_status(sql: str, has_status_function: bool) -> str:
+def with_status(sql: str) -> str:
     """Defines the table `status`, which PROBLEMS and DESTINATIONS read."""
-    return f"WITH status AS MATERIALIZED ({STATUS if has_status_function else OLDER_STATUS}) {sql}"
+    return f"WITH status AS MATERIALIZED ({STATUS}) {sql}"
 
 
 def with_details(connection: Connection, rows: list[Row]) -> list[Row]:

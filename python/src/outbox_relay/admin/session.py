@@ -14,7 +14,7 @@ FIXED_SETTINGS = """
     SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off;
     SET LOCAL timezone = 'UTC'; SET LOCAL datestyle = 'ISO'; SET LOCAL intervalstyle = 'postgres'"""
 
-# It reads the catalogs, because looking up a name would fail without USAGE on the schema, or in an older version.
+# It reads the catalogs, because looking up a name would fail without USAGE on the schema.
 PRIVILEGES = """
     SELECT proname AS name FROM pg_proc
      WHERE pronamespace = to_regnamespace('outbox') AND has_function_privilege(oid, 'EXECUTE')
@@ -24,9 +24,26 @@ PRIVILEGES = """
 SQL_EDITION = """
     SELECT FROM pg_catalog.pg_class WHERE relnamespace = pg_catalog.to_regnamespace('outbox') AND relname = 'sql_edition_event'"""
 
+VERSIONS = """
+    SELECT installed_version, default_version FROM pg_catalog.pg_available_extensions
+     WHERE name = 'outbox_relay' AND installed_version IS NOT NULL"""
+UPGRADE = "Run outbox-relay upgrade, or ALTER EXTENSION outbox_relay UPDATE, as a superuser."
+
 
 def has_sql_edition(connection: Connection) -> bool:
     return connection.execute(SQL_EDITION).rowcount > 0
+
+
+def version_number(version: str) -> list[int]:
+    return [int(part) for part in version.split(".") if part.isdecimal()]
+
+
+def why_outdated(connection: Connection) -> str | None:
+    """Ask first. The server refuses our functions then, but a query on an older catalog may fail before it calls one."""
+    found = connection.execute(VERSIONS).fetchone()
+    if not found or version_number(found["installed_version"]) >= version_number(found["default_version"]):
+        return None
+    return f"this database has version {found['installed_version']} of the extension, but the server has {found['default_version']}"
 
 
 class LenientText(Loader):

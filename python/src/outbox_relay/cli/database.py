@@ -12,13 +12,11 @@ from psycopg.conninfo import make_conninfo
 from psycopg.rows import dict_row
 
 from outbox_relay.admin import conninfo
-from outbox_relay.admin.session import FIXED_SETTINGS, PRIVILEGES, Connection, Row, accept_any_bytes, has_sql_edition
+from outbox_relay.admin.session import (FIXED_SETTINGS, PRIVILEGES, UPGRADE, VERSIONS, Connection, Row, accept_any_bytes,
+                                        has_sql_edition, why_outdated)
 from outbox_relay.cli.exits import Exit, Failure
 from outbox_relay.cli.output import warn
 
-VERSIONS = """
-    SELECT installed_version, default_version FROM pg_catalog.pg_available_extensions
-     WHERE name = 'outbox_relay' AND installed_version IS NOT NULL"""
 NOT_INSTALLED = "This database lacks the extension. Choose another with -d or PGDATABASE, or run CREATE EXTENSION outbox_relay."
 UPDATE_SQL_EDITION = "To update the SQL edition, run the output of outbox-relay sql-edition as the role that installed it."
 
@@ -46,7 +44,7 @@ class Server:
 
     @contextmanager
     def connect(self, dbname: str | None = None, redact: Callable[[str], str] = str, *,
-                accepts_sql_edition: bool = False) -> Iterator[Connection]:
+                accepts_sql_edition: bool = False, accepts_outdated: bool = False) -> Iterator[Connection]:
         with closing(self._open(dbname)) as connection:
             # Whatever the role's default is, a statement must see what has committed while it waited for a lock.
             connection.isolation_level = psycopg.IsolationLevel.READ_COMMITTED
@@ -55,6 +53,8 @@ class Server:
                 if not accepts_sql_edition and has_sql_edition(connection):
                     raise Failure("this database has the SQL edition, which only captures events",
                                   "Run this command on the second server, which delivers them. Here, status and tail work.")
+                if not accepts_outdated and (reason := why_outdated(connection)):
+                    raise Failure(reason, UPGRADE)
                 yield connection
             except psycopg.Error as error:
                 raise Failure(*map(redact, explain(connection, error)),
@@ -84,8 +84,8 @@ def explain(connection: Connection, error: psycopg.Error) -> list[str]:
             found = query(connection, VERSIONS)
             if not found:
                 return [lines[0], NOT_INSTALLED]
-            if (version := found[0]["installed_version"]) != found[0]["default_version"]:
-                return [lines[0], f"This database has version {version} of the extension. Run outbox-relay upgrade."]
+            return [lines[0], f"This database has version {found[0]['installed_version']} of the extension. If that is older than "
+                              "this command, install the new version on the server, and run outbox-relay upgrade."]
     return lines
 
 

@@ -4,7 +4,7 @@ from argparse import Namespace
 
 from outbox_relay.admin import advice, pulls
 from outbox_relay.admin.destinations import DESTINATIONS, PROBLEMS, WORST_FIRST, with_details, with_status
-from outbox_relay.admin.session import Connection, Row, has_sql_edition
+from outbox_relay.admin.session import UPGRADE, Connection, Row, has_sql_edition, why_outdated
 from outbox_relay.cli.database import Server, may_use, query, transaction
 from outbox_relay.cli.exits import Exit
 from outbox_relay.cli.output import cell, print_json, print_table
@@ -43,10 +43,12 @@ def describe_destination(row: Row, pulled: dict[str, Row], responses: dict[str, 
 
 def read_extension(connection: Connection) -> tuple[list[Row], list[Row], list[str]]:
     """Returns the problems, the destinations, and notes on where to find what they lack."""
-    has_status_function = may_use(connection, "destination_status")
+    if reason := why_outdated(connection):
+        return [{"severity": "failing", "kind": None, "name": None, "problems": ["extension outdated"], "detail": reason,
+                 "advice": UPGRADE}], [], []
 
     def read(sql: str) -> list[Row]:
-        return with_details(connection, query(connection, with_status(sql, has_status_function)))
+        return with_details(connection, query(connection, with_status(sql)))
 
     problems = [describe(row) for row in read(PROBLEMS)]
     rows = read(f"SELECT * FROM ({DESTINATIONS}) AS d {WORST_FIRST}")
@@ -69,7 +71,7 @@ def read_source(connection: Connection) -> tuple[list[Row], list[Row], list[str]
 
 
 def run(options: Namespace) -> Exit:
-    with Server(options).connect(accepts_sql_edition=True) as connection, transaction(connection):
+    with Server(options).connect(accepts_sql_edition=True, accepts_outdated=True) as connection, transaction(connection):
         is_source = has_sql_edition(connection)
         problems, destinations, notes = read_source(connection) if is_source else read_extension(connection)
     status = problems[0]["severity"] if problems else "ok"

@@ -13,7 +13,7 @@ from flask import Flask, Response, abort, g, render_template, request
 from flask_wtf.csrf import CSRFError, CSRFProtect
 from werkzeug.exceptions import HTTPException
 
-from outbox_relay.admin.session import has_sql_edition
+from outbox_relay.admin.session import UPGRADE, has_sql_edition, why_outdated
 from outbox_relay.console import actions, events, formats, jobs, login, pages, scheduled, webhooks
 from outbox_relay.console.database import STATEMENT_TIMEOUT, Database, Unreachable
 from outbox_relay.console.queries import may_use
@@ -61,6 +61,12 @@ def error_page(status: int, title: str, message: str | None, hint: str | None = 
     return render_template("error.html", title=title, message=message, hint=hint), status
 
 
+def refuse_outdated_extension() -> tuple[str, int] | None:
+    if "connection" in g and (reason := why_outdated(g.connection)):
+        return error_page(503, "The extension is outdated", f"{reason.capitalize()}.", UPGRADE)
+    return None
+
+
 def is_source() -> bool:
     """Ends the request's transaction, which has failed."""
     with suppress(psycopg.Error):
@@ -78,7 +84,7 @@ def explain_database_error(error: psycopg.Error) -> tuple[str, int]:
                           "Start the console for the second server, which delivers them. Here, outbox-relay status works.")
     if isinstance(error, errors.InsufficientPrivilege):
         return render_template("forbidden.html", title="Your role lacks a privilege", message=message), 403
-    if isinstance(error, (errors.InvalidSchemaName, errors.UndefinedTable, errors.UndefinedFunction)):
+    if isinstance(error, (errors.InvalidSchemaName, errors.UndefinedTable, errors.UndefinedFunction, errors.UndefinedColumn)):
         return error_page(503, "This database needs a newer outbox_relay", message,
                           "Run CREATE EXTENSION outbox_relay, or ALTER EXTENSION outbox_relay UPDATE.")
     if isinstance(error, (errors.QueryCanceled, errors.LockNotAvailable)):
@@ -113,6 +119,7 @@ def create_app(settings: Settings) -> Flask:
 
     CSRFProtect(app)
     app.register_blueprint(login.make_blueprint(database, Sessions()))
+    app.before_request(refuse_outdated_extension)       # after the login's hook, which connects
     for module in (pages, events, actions, webhooks, jobs, scheduled):
         app.register_blueprint(module.blueprint)
     app.after_request(add_headers)

@@ -11,10 +11,6 @@ WEBHOOK_RELAY = "outbox.webhooks"
 OWN_TABLES = "FROM outbox.rules JOIN pg_class AS c ON c.oid = target WHERE pg_has_role(relowner, 'USAGE')"
 
 
-def with_status(sql: str) -> str:
-    return destinations.with_status(sql, may_use("destination_status"))
-
-
 def with_details(rows: list[Row]) -> list[Row]:
     return destinations.with_details(g.connection, rows)
 

@@ -6,9 +6,9 @@ from flask import Blueprint, abort, render_template, request
 from flask.typing import ResponseReturnValue
 
 from outbox_relay.admin import advice
-from outbox_relay.admin.destinations import DESTINATIONS, PROBLEMS, WORST_FIRST
+from outbox_relay.admin.destinations import DESTINATIONS, PROBLEMS, WORST_FIRST, with_status
 from outbox_relay.console import plot as charts
-from outbox_relay.console.destinations import OWN_TABLES, WEBHOOK_RELAY, all_pulls, tracking_pulls, with_details, with_status
+from outbox_relay.console.destinations import OWN_TABLES, WEBHOOK_RELAY, all_pulls, tracking_pulls, with_details
 from outbox_relay.console.queries import MAX_PAYLOAD, OF_DESTINATION, PAGE_SIZE, arguments, latest_requests, may_use, paged, query
 
 blueprint = Blueprint("pages", __name__)

@@ -24,7 +24,7 @@ SELECT 1 FROM pg_namespace
 
 
 def call_sql_edition(connection: BaseDatabaseWrapper, function: str) -> None:
-    """Does nothing with the extension, with version 1.5 of the SQL edition, or for another role than its installer."""
+    """Does nothing if the database lacks the function, as with the extension, or for another role than the installer."""
     connection.ensure_connection()
     if driver.run(connection, _MAY_CALL, [f"outbox.{function}()"]):
         driver.run(connection, f"SELECT outbox.{function}()")
