@@ -103,6 +103,10 @@ def add_repairs(commands: Any) -> None:
 def add_upgrade(commands: Any) -> None:
     upgrade = add_client(commands, "upgrade", "update the extension to the version that the server has installed")
     upgrade.add_argument("--all", action="store_true", help="in every database that has it")
+    mode = upgrade.add_mutually_exclusive_group()
+    mode.add_argument("--check", action="store_true",
+                      help="change nothing, but list what you must do for the new version; exit with 7 if there is anything")
+    mode.add_argument("--yes", action="store_true", help="update although that list is not empty")
     add_lock_timeout(upgrade)
 
 

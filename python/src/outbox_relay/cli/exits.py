@@ -11,6 +11,7 @@ class Exit(IntEnum):
     DEGRADED = 4
     FAILING = 5
     DIFFERENT = 6
+    ACTION_NEEDED = 7
     # A shell reports these for SIGINT and SIGPIPE.
     INTERRUPTED = 130
     CLOSED_PIPE = 141

@@ -1,0 +1,203 @@
+"""What the user of a database must do for a newer release. To add a check, add an entry to CHECKS.
+
+The checks run on the catalog of any release, under its own library or under a newer one that refuses our functions. A query
+may therefore read only PostgreSQL's catalogs and our tables, and never call our functions or read our views.
+"""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from outbox_relay.admin.session import Connection, Row, version_number
+from outbox_relay.cli.database import Server, limited_lock_waits, query, transaction
+from outbox_relay.cli.exits import Failure
+
+
+@dataclass(frozen=True)
+class Check:
+    """The query returns a row for each item, with three columns: the object, advice, and a statement that keeps the item.
+
+    The statement runs after the update. It is null if SQL cannot help, and otherwise quotes each name with format().
+    The query can use the tables of SHARED, and writes % as %%.
+    """
+
+    release: str        # it concerns the databases that are older
+    name: str
+    explanation: str
+    query: str
+    since: str = "1.0"  # the oldest release that has the tables of the query
+
+
+# Each removed routine, with its replacement and the arguments of that.
+REMOVED = {
+    "pause": ("pause_destination", "'relay', name, reason"),
+    "pause_inbox": ("pause_destination", "'inbox', name, reason"),
+    "pause_webhook": ("pause_destination", "'webhook', name, reason"),
+    "resume": ("resume_destination", "'relay', name"),
+    "resume_inbox": ("resume_destination", "'inbox', name"),
+    "resume_webhook": ("resume_destination", "'webhook', name"),
+    "retry": ("retry_now", "'relay', name"),
+    "skip": ("skip_event", "'relay', name, event_id, reason"),
+    "drain": ("drain_destination", "'relay', name, timeout"),
+    "redrive": ("resend", "'relay', name, event_id"),
+    "redrive_inbox": ("resend", "'inbox', name, event_id"),
+    "redrive_webhook": ("resend", "'webhook', name"),
+    "discard": ("discard_dead", "'relay', name, event_id, reason, older_than"),
+    "discard_inbox": ("discard_dead", "'inbox', name, event_id"),
+    "discard_webhook": ("discard_dead", "'webhook', name"),
+    "ack": ("ack_events", "relay, event_ids"),
+    "nack": ("ack_events", "relay, event_ids, failed, error"),
+}
+
+# The extension's own objects.
+MEMBERS = """
+    SELECT classid, objid FROM pg_depend JOIN pg_extension AS e ON e.oid = refobjid
+     WHERE refclassid = 'pg_extension'::regclass AND deptype = 'e' AND extname = 'outbox_relay'"""
+REMOVED_ROUTINES = """
+    SELECT p.oid, proname, proowner, proacl, value ->> 0 AS replacement,
+           format('replace outbox.%%s() with outbox.%%s(%%s)', proname, value ->> 0, value ->> 1) AS advice
+      FROM jsonb_each(%(removed)s::jsonb) JOIN pg_proc AS p ON proname = key
+     WHERE ('pg_proc'::regclass, p.oid) IN (TABLE members)"""
+# Code that PostgreSQL stores as text, and so records no dependencies for. `path` is null if it has no search_path of its own.
+SOURCES = """
+    SELECT 'routine' AS kind, pg_describe_object(p.tableoid, p.oid, 0) AS object, prosrc AS code,
+           (SELECT setting FROM unnest(proconfig) AS setting WHERE starts_with(setting, 'search_path=')) AS path
+      FROM pg_proc AS p JOIN pg_language AS l ON l.oid = prolang
+     WHERE lanname NOT IN ('c', 'internal') AND (p.tableoid, p.oid) NOT IN (TABLE members)
+    UNION ALL
+    SELECT 'job', concat('job ', jobid, ' "' || jobname || '"'), command, NULL
+      FROM jsonb_to_recordset(%(jobs)s::jsonb) AS job (jobid bigint, jobname text, command text)"""
+# The search paths that a session can start with.
+DEFAULT_PATHS = """
+    SELECT reset_val AS path FROM pg_settings WHERE name = 'search_path'
+    UNION ALL
+    SELECT setting FROM pg_db_role_setting LEFT JOIN pg_database AS d ON d.oid = setdatabase, unnest(setconfig) AS setting
+     WHERE (setdatabase = 0 OR datname = current_database()) AND starts_with(setting, 'search_path=')"""
+# A name without a schema is ours if a search_path that can apply has our schema. A client may also set its path itself,
+# which leaves no trace, so without a path of the code's own, the name is ours too if nothing else has it.
+CALLS = rf"""
+    SELECT DISTINCT kind, object, advice
+      FROM sources,
+           regexp_matches(regexp_replace(code, '^\s*--.*$', '', 'gn'),
+                          '(?:(\w+)"?\s*\.\s*)?"?\m({"|".join(REMOVED)})"?\s*\(', 'gi') AS call,
+           removed AS r
+     WHERE proname = lower(call[2])
+       AND CASE WHEN call[1] IS NOT NULL THEN lower(call[1]) = 'outbox'
+                WHEN code ~* 'search_path[^;]*\moutbox\M' THEN true
+                WHEN path IS NOT NULL THEN path ~* '\moutbox\M'
+                ELSE EXISTS (SELECT FROM default_paths AS d WHERE d.path ~* '\moutbox\M')
+                     OR NOT EXISTS (SELECT FROM pg_proc AS other WHERE other.proname = r.proname AND other.oid <> r.oid
+                                    UNION ALL SELECT FROM pg_class WHERE relname = r.proname) END"""
+SHARED = {"members": MEMBERS, "removed": REMOVED_ROUTINES, "sources": SOURCES, "default_paths": DEFAULT_PATHS, "calls": CALLS}
+
+# A view depends on a function through its rule, which users do not know by name.
+DEPENDENTS = """
+    SELECT DISTINCT pg_describe_object(class, id, 0), advice, NULL
+      FROM removed JOIN pg_depend AS d ON (refclassid, refobjid, deptype) = ('pg_proc'::regclass, removed.oid, 'n')
+      LEFT JOIN pg_rewrite AS w ON (w.tableoid, w.oid, rulename) = (d.classid, d.objid, '_RETURN')
+     CROSS JOIN LATERAL (SELECT CASE WHEN ev_class IS NULL THEN d.classid ELSE 'pg_class'::regclass END,
+                                coalesce(ev_class, d.objid)) AS dependent (class, id)
+     WHERE (class, id) NOT IN (TABLE members)"""
+# `fresh` has the grants of a new installation. They also tell who gets a replacement that an old catalog does not have yet.
+GRANTS = """
+    WITH fresh (name, role) AS (VALUES ('drain', 'pg_monitor'::regrole::oid), ('ack', 0), ('nack', 0))
+    SELECT DISTINCT format('EXECUTE on outbox.%%s() for %%s', r.proname, who),
+           format(CASE WHEN has_it THEN 'it may already call outbox.%%s()' ELSE 'grant outbox.%%s() instead' END, replacement),
+           CASE WHEN NOT has_it THEN format('GRANT EXECUTE ON ROUTINE outbox.%%I TO %%s%%s', replacement, who, grant_option) END
+      FROM removed AS r CROSS JOIN aclexplode(coalesce(r.proacl, acldefault('f', r.proowner)))
+      LEFT JOIN pg_roles AS g ON g.oid = grantee
+      LEFT JOIN fresh ON name = r.proname
+      LEFT JOIN pg_proc AS new ON new.proname = replacement AND (new.tableoid, new.oid) IN (TABLE members)
+     CROSS JOIN LATERAL (SELECT coalesce(quote_ident(rolname), 'PUBLIC') AS who,
+                                CASE WHEN is_grantable THEN ' WITH GRANT OPTION' ELSE '' END AS grant_option) AS words
+     CROSS JOIN LATERAL (SELECT coalesce(has_function_privilege(coalesce(rolname, 'public'), new.oid, 'EXECUTE' || grant_option),
+                                         NOT is_grantable AND (role = 0 OR pg_has_role(g.oid, role, 'USAGE')),
+                                         false) AS has_it) AS privilege
+     WHERE grantee <> r.proowner AND (grantee IS DISTINCT FROM role OR is_grantable)"""
+# OpenSSL needs each marker at the start of a line, line feeds, and no empty line before the data. It skips a byte order mark,
+# which the escaped form lets us name in any encoding.
+DAMAGED_PEM = r"""
+    SELECT format('%%s of webhook "%%s"', part, name), 'set it again with outbox.alter_webhook(), as its PEM file has it', NULL
+      FROM outbox.webhook,
+           LATERAL (VALUES ('ca', options ->> 'ca'), ('auth.certificate', auth ->> 'certificate'), ('auth.key', auth ->> 'key'))
+               AS stored (part, pem)
+     WHERE replace(encode(convert_to(pem, getdatabaseencoding()), 'escape'), '\357\273\277', '')
+           ~ '(?n)^[^#\n]+-----(BEGIN|END) |\r[^\n]|-----\r?\n\r?\n[A-Za-z0-9+/]{64}'"""
+
+CHECKS = (
+    Check("2.0", "dependent objects",
+          "These objects depend on a routine that 2.0 removes. The update fails until you change or drop them.", DEPENDENTS),
+    Check("2.0", "routines",
+          "The source of these routines calls one that 2.0 removes. After the update, that call fails.",
+          "SELECT object, advice, NULL FROM calls WHERE kind = 'routine'"),
+    Check("2.0", "cron jobs",
+          "These jobs of pg_cron call a routine that 2.0 removes. After the update, they fail.",
+          """SELECT object, advice, NULL FROM calls WHERE kind = 'job'
+             UNION ALL
+             SELECT 'any job', 'search cron.job yourself, because ' || why, NULL
+               FROM (VALUES (%(jobs_error)s::text)) AS failure (why) WHERE why IS NOT NULL"""),
+    Check("2.0", "grants",
+          "The update drops these grants with their routines. Review each GRANT below before you run it: a replacement can act on "
+          "every kind of destination, and may need no further privilege.", GRANTS),
+    Check("2.0", "consumers",
+          "2.0 removes outbox.ack() and outbox.nack(). The database cannot tell whether the clients of these relays call them.",
+          """SELECT format('relay "%%s"', name), 'its clients must call outbox.ack_events(relay, event_ids)', NULL
+               FROM outbox.relay WHERE options ->> 'consumer' IS NOT NULL"""),
+    Check("2.0", "certificates",
+          "2.0 refuses PEM that is indented, quoted or joined into one line. After the update, these webhooks fail.",
+          DAMAGED_PEM, since="1.4"),
+)
+
+# pg_cron keeps the jobs of all databases in one of them.
+CRON_DATABASE = """
+    SELECT datname AS home, current_database() AS here FROM pg_database
+     WHERE datname = coalesce(current_setting('cron.database_name', true), current_database())"""
+HAS_CRON = "SELECT 1 FROM pg_extension WHERE extname = 'pg_cron'"
+CRON_JOBS = "SELECT jobid, jobname::text, command FROM cron.job WHERE database = %(database)s"
+
+
+def between(installed: str, target: str | None) -> list[Check]:
+    """The checks of the releases that an update passes. Without a target, those of all newer releases."""
+    return [check for check in CHECKS if version_number(check.since) <= version_number(installed) < version_number(check.release)
+            and (target is None or version_number(check.release) <= version_number(target))]
+
+
+@contextmanager
+def reading(connection: Connection, lock_timeout: float) -> Iterator[None]:
+    with transaction(connection), limited_lock_waits(connection, lock_timeout):
+        # The backslashes in the queries belong to regular expressions.
+        connection.execute("SET TRANSACTION READ ONLY; SET LOCAL standard_conforming_strings = on")
+        yield
+
+
+def jobs_in(connection: Connection, database: str) -> list[Row]:
+    return query(connection, CRON_JOBS, database=database) if query(connection, HAS_CRON) else []
+
+
+def cron_jobs(server: Server, connection: Connection, lock_timeout: float) -> tuple[list[Row], str | None]:
+    """Returns the jobs that run in this database, and the reason if they are unknown."""
+    if not (found := query(connection, CRON_DATABASE)):
+        return [], None
+    home, here = found[0]["home"], found[0]["here"]
+    if home == here:
+        return jobs_in(connection, here), None
+    try:
+        with server.connect(home, accepts_sql_edition=True, accepts_outdated=True) as other, reading(other, lock_timeout):
+            return jobs_in(other, here), None
+    except Failure as failure:
+        return [], f'database "{home}" cannot be read: {failure.args[0]}'
+
+
+def run(checks: list[Check], server: Server, connection: Connection, lock_timeout: float) -> list[Row]:
+    if not checks:
+        return []
+    shared = ", ".join(f"{name} AS ({sql})" for name, sql in SHARED.items())
+    with reading(connection, lock_timeout):
+        # Row security would hide other roles' jobs, and so make the list look complete.
+        if connection.info.parameter_status("is_superuser") != "on":
+            raise Failure("only a superuser can check or upgrade a database", "Choose another role with -U or PGUSER.")
+        jobs, jobs_error = cron_jobs(server, connection, lock_timeout)
+        values = {"removed": json.dumps(REMOVED), "jobs": json.dumps(jobs, ensure_ascii=False), "jobs_error": jobs_error}
+        return [{"check": check.name} | item for check in checks for item in query(
+            connection, f"WITH {shared} SELECT * FROM ({check.query}) AS item (object, advice, keep) ORDER BY 1, 2", **values)]
