@@ -37,7 +37,7 @@ COMMENT ON FUNCTION outbox.purposes IS 'Internal. The privileges of each purpose
 CREATE OR REPLACE FUNCTION outbox.grant_access(role regrole, VARIADIC purposes text[]) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    known CONSTANT text[] := ARRAY(SELECT DISTINCT purpose FROM outbox.purposes() ORDER BY 1);
+    known CONSTANT text[] := ARRAY(SELECT DISTINCT purpose FROM outbox.purposes() AS p ORDER BY 1);
     choices CONSTANT text := format('The purposes are %s.', array_to_string(known, ', '));
     unknown CONSTANT text := (SELECT min(quote_nullable(p)) FROM unnest(purposes) AS p WHERE (p = ANY (known)) IS NOT TRUE);
     item record;
@@ -56,7 +56,7 @@ BEGIN
         SELECT format('%s ON %s %s', privilege, kind, object),
                CASE privilege WHEN 'EXECUTE' THEN has_function_privilege(object::regproc, 'EXECUTE WITH GRANT OPTION')
                               ELSE has_table_privilege(object, privilege || ' WITH GRANT OPTION') END
-          FROM outbox.purposes(), format('outbox.%I', name) AS object
+          FROM outbox.purposes() AS p, format('outbox.%I', name) AS object
          WHERE purpose = ANY (purposes)
          ORDER BY is_grantable, what
     LOOP
