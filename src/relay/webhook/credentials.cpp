@@ -96,8 +96,8 @@ std::shared_ptr<const Credentials> make_credentials(std::int64_t webhook, Auth a
     if (!auth.uses_tokens() && auth.certificate.empty() && options.ca.empty())
         return nullptr;
     std::string all = options.ca;
-    for (const std::string *value :
-         {&auth.token_url, &auth.client_id, &auth.client_secret, &auth.scope, &auth.audience, &auth.certificate})
+    for (const std::string *value : {&auth.token_url, &auth.client_id, &auth.client_secret, &auth.scope, &auth.audience,
+                                     &auth.certificate, &auth.key})
         all.append(1, '\0').append(*value);
     for (const auto &[name, value] : auth.parameters)
         all.append(1, '\0').append(name).append("=").append(value);
