@@ -1,11 +1,6 @@
 
 -- Webhooks.
 
-CREATE OR REPLACE FUNCTION outbox.check_webhook(name text, url text, options jsonb) RETURNS void
-    LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_check_webhook';
-COMMENT ON FUNCTION outbox.check_webhook IS 'Internal. Raises an error unless these make a valid webhook.';
-
 -- Standard Webhooks libraries decode a secret that starts with "whsec_". Any other secret is its own key.
 CREATE OR REPLACE FUNCTION outbox.webhook_key(secret jsonb) RETURNS bytea
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$

@@ -35,7 +35,7 @@ SELECT functions_are('outbox', ARRAY(SELECT proname FROM pg_proc WHERE obj_descr
     'unsettled', 'unsettled_in', 'untrack', 'verify',
     'alter_inbox', 'create_inbox', 'decode_message', 'drop_inbox', 'guard_handler_role', 'inbox_stats',
     'inbox_worker_stats', 'lock_inbox',
-    'alter_webhook', 'check_webhook', 'create_webhook', 'drop_webhook', 'lock_webhook',
+    'alter_webhook', 'create_webhook', 'drop_webhook', 'lock_webhook',
     'ping_webhook', 'rotate_webhook_secret', 'start_webhooks', 'webhook_key',
     'backfill', 'cancel_job', 'replay', 'asyncapi', 'event_schema', 'register_schema',
     'body_schema', 'breaking_changes', 'captured_types', 'check_schema', 'embed_schema',

@@ -1,7 +1,5 @@
 """`outbox-relay upgrade`, its checks, and the other commands before it."""
 
-import json
-from textwrap import indent
 from uuid import UUID
 
 import pytest
@@ -163,26 +161,7 @@ def test_the_printed_script_updates_and_keeps_the_grants_whatever_the_names_are(
     run_script(resting, command("upgrade", "--check", "--all", code=7))
     assert {row["result"] for row in command.json("upgrade", "--check", "--all")} == {"up to date", "not installed"}
     assert may_call(resting, NAME, "pause_destination") and may_call(resting, "guest", "drain_destination")
-    assert not may_call(resting, NAME, "resend") and resting.execute("TABLE kept", dbname="app") == []
-
-
-def test_damaged_pem_is_listed_without_its_text(command, resting):
-    pem = f"-----BEGIN CERTIFICATE-----\n{'hunter22' * 8}\n-----END CERTIFICATE-----\n"
-    intact = {"plain": pem, "windows": "\ufeff" + pem.replace("\n", "\r\n"), "bundle": f"# Café\n{pem}\nsubject=a\n{pem}"}
-    damaged = {"indented": indent(pem, "  "), "quoted": f'"{pem}"', "joined": pem.strip() + pem, "mac": pem.replace("\n", "\r"),
-               "spaced": pem.replace("\n", "\n\n")}
-    add_database(resting, "app", "1.6")
-    with releases.as_released(resting, "app") as session:
-        for name, text in (intact | damaged).items():
-            session.execute("SELECT outbox.create_webhook(%s, 'http://127.0.0.1:1')", (name,))
-            session.execute("UPDATE outbox.webhook SET options = options || jsonb_build_object('ca', %s::text) WHERE name = %s",
-                            (text, name))
-        session.execute("UPDATE outbox.webhook SET auth = %s WHERE name = 'plain'",
-                        (json.dumps({"certificate": pem, "key": damaged["indented"]}),))
-    (result,) = command.json("upgrade", "--check", "-d", "app", code=7)
-    assert {name for name, _ in listed(result, "certificates")} == {
-        'auth.key of webhook "plain"', *(f'ca of webhook "{name}"' for name in damaged)}
-    assert "hunter2" not in json.dumps(result)
+    assert not may_call(resting, NAME, "resend") and resting.execute("SELECT count(*) FROM kept", dbname="app") == [(0,)]
 
 
 def test_a_statement_keeps_its_meaning_in_plain_ascii(resting):

@@ -266,7 +266,6 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
 
 OUTBOX_SQL_FUNCTION(outbox_create_webhook)
 OUTBOX_SQL_FUNCTION(outbox_alter_webhook)
-OUTBOX_SQL_FUNCTION(outbox_check_webhook)
 OUTBOX_SQL_FUNCTION(outbox_start_webhooks)
 OUTBOX_SQL_FUNCTION(outbox_ping_webhook)
 OUTBOX_SQL_FUNCTION(outbox_passes_webhook_filter)
@@ -290,20 +289,6 @@ Datum outbox_alter_webhook(PG_FUNCTION_ARGS)
     return relay::change_options(fcinfo, [](const std::string &name, const std::string &changes) {
         return relay::with_sql_errors([&] { return relay::alter_webhook(name, changes); });
     });
-}
-
-// For the catalog of version 1.1, whose create_webhook() and alter_webhook() are written in SQL.
-Datum outbox_check_webhook(PG_FUNCTION_ARGS)
-{
-    pg::require_preload();
-    pg::require_arguments(fcinfo, {"name", "url", "options"});
-    pg::entry([&] {
-        relay::with_sql_errors([&] {
-            relay::check_webhook(pg::text_argument(fcinfo, 0), pg::text_argument(fcinfo, 1),
-                                 pg::jsonb_argument(fcinfo, 2), {});
-        });
-    });
-    PG_RETURN_VOID();
 }
 
 Datum outbox_start_webhooks(PG_FUNCTION_ARGS)

@@ -12,7 +12,7 @@ from textwrap import indent
 import psycopg
 import pytest
 
-from harness import processes, roles
+from harness import processes, releases, roles
 from harness.certificates import Authority
 from harness.handlers import emit
 from harness.http_servers import Nginx, TokenServer
@@ -202,6 +202,30 @@ def test_stored_pem_that_is_indented_is_named_and_its_events_arrive_after_the_re
         for number in range(len(stored)):
             alter_webhook(pg, str(number), ca=ca, auth=pem(own))
         assert len(receiver.wait(len(stored), timeout=20)) == len(stored)
+
+
+@pytest.mark.parametrize("release", ["1.4", releases.LATEST])
+def test_the_update_repairs_the_stored_pem_that_a_release_accepted(make_server, authority, release):
+    pg = releases.install_catalog(make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start(), release)
+    own = authority.issue("updated", "IP:127.0.0.1")
+    ca = authority.issue("unrelated").cert_file.read_text() + authority.ca_file.read_text()
+    intact = [str, lambda text: "\ufeff" + text.replace("\n", "\r\n"), "# Café\n\n{}\nsubject=a\n".format]
+    damaged = [lambda text: indent(text, "  "), lambda text: indent(text, "\xa0"), '"{}"'.format, lambda text: f"'{text.strip()}'",
+               lambda text: text.replace("-\n-", "--"), lambda text: text.replace("\n", "\r"), lambda text: text.replace("\n", "\n\n")]
+    with closing(Receiver(own)) as receiver:
+        receiver.socket.context.load_verify_locations(authority.ca_file)
+        receiver.socket.context.verify_mode = ssl.CERT_REQUIRED
+        for number, form in enumerate(intact + damaged):
+            pg.execute("INSERT INTO outbox.webhook (webhook_id, name, url, options, auth, log_id)"
+                       " SELECT %s, %s, %s, %s, %s, log_id FROM outbox.installation",
+                       (number + 1, str(number), receiver.url, json.dumps({"ca": form(ca)}),
+                        json.dumps({key: form(text) for key, text in pem(own).items()})))
+        releases.update(pg)
+        assert pg.value("SELECT array_agg(options ->> 'ca' ORDER BY name) FROM outbox.webhook")[:len(intact)] == [
+            form(ca) for form in intact]
+        create_webhook(pg, receiver, "new", ca=ca, auth=pem(own))
+        emit(pg, 1)
+        assert len(receiver.wait(len(intact + damaged) + 1, timeout=20)) == len(intact + damaged) + 1
 
 
 def test_health_warns_before_the_client_certificate_of_any_destination_expires(with_roles, receiver, authority):

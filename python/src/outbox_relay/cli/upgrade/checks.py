@@ -26,7 +26,6 @@ class Check:
     name: str
     explanation: str
     query: str
-    since: str = "1.0"  # the oldest release that has the tables of the query
 
 
 # Each removed routine, with its replacement and the arguments of that.
@@ -115,15 +114,6 @@ GRANTS = """
                                          NOT is_grantable AND (role = 0 OR pg_has_role(g.oid, role, 'USAGE')),
                                          false) AS has_it) AS privilege
      WHERE grantee <> r.proowner AND (grantee IS DISTINCT FROM role OR is_grantable)"""
-# OpenSSL needs each marker at the start of a line, line feeds, and no empty line before the data. It skips a byte order mark,
-# which the escaped form lets us name in any encoding.
-DAMAGED_PEM = r"""
-    SELECT format('%%s of webhook "%%s"', part, name), 'set it again with outbox.alter_webhook(), as its PEM file has it', NULL
-      FROM outbox.webhook,
-           LATERAL (VALUES ('ca', options ->> 'ca'), ('auth.certificate', auth ->> 'certificate'), ('auth.key', auth ->> 'key'))
-               AS stored (part, pem)
-     WHERE replace(encode(convert_to(pem, getdatabaseencoding()), 'escape'), '\357\273\277', '')
-           ~ '(?n)^[^#\n]+-----(BEGIN|END) |\r[^\n]|-----\r?\n\r?\n[A-Za-z0-9+/]{64}'"""
 
 CHECKS = (
     Check("2.0", "dependent objects",
@@ -144,9 +134,6 @@ CHECKS = (
           "2.0 removes outbox.ack() and outbox.nack(). The database cannot tell whether the clients of these relays call them.",
           """SELECT format('relay "%%s"', name), 'its clients must call outbox.ack_events(relay, event_ids)', NULL
                FROM outbox.relay WHERE options ->> 'consumer' IS NOT NULL"""),
-    Check("2.0", "certificates",
-          "2.0 refuses PEM that is indented, quoted or joined into one line. After the update, these webhooks fail.",
-          DAMAGED_PEM, since="1.4"),
 )
 
 # pg_cron keeps the jobs of all databases in one of them.
@@ -159,7 +146,7 @@ CRON_JOBS = "SELECT jobid, jobname::text, command FROM cron.job WHERE database =
 
 def between(installed: str, target: str | None) -> list[Check]:
     """The checks of the releases that an update passes. Without a target, those of all newer releases."""
-    return [check for check in CHECKS if version_number(check.since) <= version_number(installed) < version_number(check.release)
+    return [check for check in CHECKS if version_number(installed) < version_number(check.release)
             and (target is None or version_number(check.release) <= version_number(target))]
 
 
