@@ -62,13 +62,10 @@ def install_catalog(pg, version, dbname="postgres", owner="postgres"):
 
     The server refuses to create a function whose C symbol is gone. Such a function gets its symbol after the script.
     """
-    removed = {}
-
     def stand_in(symbol):
         if symbol.group() in symbols_of_today():
             return symbol.group()
-        removed[cost := 1000 + len(removed)] = symbol.group()
-        return f"outbox_flush' COST {cost} SET outbox_test.stand_in = '"
+        return f"outbox_flush' SET outbox_test.symbol = '{symbol.group()}"
 
     script = C_SYMBOL.sub(stand_in, script_of(version))
     script = re.sub(r"SELECT outbox\.(check_preload|start_keeper)\(\);", "", script)
@@ -78,9 +75,10 @@ def install_catalog(pg, version, dbname="postgres", owner="postgres"):
     draft.replace(path)
     with pg.connect(dbname, owner) as session, session.transaction():
         session.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")
-        for cost, symbol in removed.items():
-            session.execute("UPDATE pg_proc SET prosrc = %s, procost = 1, proconfig = nullif(array_remove(proconfig, %s), '{}')"
-                            " WHERE pronamespace = 'outbox'::regnamespace AND procost = %s", (symbol, "outbox_test.stand_in=", cost))
+        session.execute("""
+            UPDATE pg_proc AS p SET prosrc = split_part(setting, '=', 2), proconfig = nullif(array_remove(p.proconfig, setting), '{}')
+              FROM pg_proc AS same, unnest(same.proconfig) AS setting
+             WHERE same.oid = p.oid AND starts_with(setting, 'outbox_test.symbol=')""")
     return pg
 
 

@@ -25,7 +25,7 @@ def test_the_pgxn_metadata_has_what_its_specification_demands_and_names_this_ver
     extension = meta["provides"]["outbox_relay"]
     assert meta["version"] == extension["version"] == f"{VERSION}.0"     # they must be semantic versions
     assert extension["file"] == "sql/extension/tables/00_schema.sql"      # the installation script starts with it
-    assert f"CREATE_SQL = outbox_relay--{VERSION}.sql" in text("Makefile")
+    assert f"\nCURRENT = {VERSION}\n" in text("Makefile")
     assert (TOP / extension["file"]).is_file() and (TOP / extension["docfile"]).is_file()
 
 

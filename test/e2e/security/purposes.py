@@ -195,10 +195,8 @@ def test_an_update_widens_no_grant_until_the_call(make_server):
                " GRANT EXECUTE ON ALL ROUTINES IN SCHEMA outbox TO oncall")
     before = privileges(pg, "oncall")
     update(pg)
-    kept = {(name, privilege) for name, privilege in before if pg.execute("SELECT 1 FROM pg_proc WHERE proname = %s", (name,))}
-    # The role could export and apply the configuration. These new parts of that run with its own privileges.
-    parts = ["foreign_login", "pull_entries", "replace_foreign_options", "has_destination", "apply_pull_entry"]
-    assert pg.execute("SELECT DISTINCT prosecdef FROM pg_proc WHERE proname = ANY (%s)", (parts,)) == [(False,)]
-    assert privileges(pg, "oncall") == kept | {(name, "EXECUTE") for name in parts}
+    kept = {(name, privilege) for name, privilege in before
+            if privilege != "EXECUTE" or pg.execute("SELECT 1 FROM pg_proc WHERE proname = %s", (name,))}
+    assert privileges(pg, "oncall") == kept
     pg.execute("SELECT outbox.grant_access('oncall', 'operator')")
     assert privileges(pg, "oncall") > kept | {("destination_status", "EXECUTE")}

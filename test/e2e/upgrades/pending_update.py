@@ -13,7 +13,8 @@ from harness.stage import Stage
 from harness.waiting import wait_until
 
 COMMAND = "ALTER EXTENSION outbox_relay UPDATE"
-SERVED = {"ack_events", "capture_off", "emit", "flush", "health", "is_hypertable", "is_partial_truncation", "passes_webhook_filter",
+# ack_events() is served only for an empty batch.
+SERVED = {"capture_off", "emit", "flush", "health", "is_hypertable", "is_partial_truncation", "passes_webhook_filter",
           "receive", "rule_of", "schedule", "unschedule"}
 
 # The arguments of each call are no constants, and no nulls, so that the planner cannot remove the call of a strict function.
