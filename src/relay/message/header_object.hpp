@@ -1,4 +1,7 @@
 // The headers that an emitter gave its event, from the text of a JSON object of scalars. Plain C++.
+//
+// It does not use nlohmann's parser, which takes twice the instructions for each message with headers, and refuses a
+// number that no double holds.
 #pragma once
 
 #include "transport/message.hpp"
