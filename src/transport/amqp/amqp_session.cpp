@@ -210,6 +210,8 @@ bool Opening::log_in(amqp_sasl_method_enum mechanism)
                            target_.url.vhost + "\": " + refused.text;
         if (refused.code == AMQP_ACCESS_REFUSED && target_.url.user == "guest")
             text += " (a wrong password, or \"guest\" from another machine, which RabbitMQ lets in over loopback only)";
+        else if (refused.code == AMQP_ACCESS_REFUSED && target_.url.user_is_secret)
+            text += " (in credentials of two lines, spaces and quotes are part of the password)";
         throw Error(login ? Error::Kind::login : Error::Kind::closed, text);
     }
     if (reply.reply_type != AMQP_RESPONSE_NORMAL)
