@@ -56,7 +56,8 @@ struct JsonError : std::runtime_error {
 
 class JsonReader {
   public:
-    explicit JsonReader(std::string_view document) : document_(document), input_(std::string(document)) {}
+    // The parser gets `input`, which has the length of the document.
+    JsonReader(std::string_view document, const std::string &input) : document_(document), input_(input) {}
 
     JsonValue read(std::size_t start, bool allows_comments)
     {
@@ -140,7 +141,23 @@ class JsonReader {
 // The result points into the document. Throws JsonError.
 inline JsonValue read_json(std::string_view document)
 {
-    return JsonReader(document).read(0, false);
+    return JsonReader(document, std::string(document)).read(0, false);
+}
+
+// A server may echo a value that it has cut in the middle of a character, or answer in Latin-1. nlohmann refuses both,
+// and the request would be repeated although it has succeeded. Only ASCII text is then read correctly.
+inline JsonValue read_json_response(std::string_view document)
+try {
+    return read_json(document);
+} catch (const JsonError &) {
+    std::string masked(document);
+    for (std::size_t at = masked.find_first_of("{["); at < masked.size(); ++at) {
+        if (static_cast<unsigned char>(masked[at]) > 0x7F)
+            masked[at] = '?';
+        else if (document.substr(at).starts_with("\\ud") || document.substr(at).starts_with("\\uD"))
+            masked[at + 2] = '0';
+    }
+    return JsonReader(document, masked).read(0, false);
 }
 
 // Where the text begins after blank lines, and lines that start with # or //.
@@ -156,7 +173,7 @@ inline std::size_t end_of_leading_comments(std::string_view text)
 // For a file that people edit, which may have comments. `what` is a plural. Throws OptionError.
 inline JsonValue read_json_file(std::string_view text, const std::string &what, const std::string &hint)
 try {
-    return JsonReader(text).read(end_of_leading_comments(text), true);
+    return JsonReader(text, std::string(text)).read(end_of_leading_comments(text), true);
 } catch (const JsonError &error) {
     throw relay::OptionError(what + " are not valid JSON: " + error.what(), hint);
 }

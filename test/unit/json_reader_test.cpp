@@ -45,6 +45,17 @@ TEST(JsonReader, LimitsTheDepth)
     EXPECT_EQ(problem_of(nested(500'000)), problem_of(nested(65)));
 }
 
+TEST(JsonReader, AResponseMayHaveBrokenCharacters)
+{
+    for (const std::string echo : {R"({"a": "cut \ud83d"})", R"(["\uDE00"])", "[\"f\xFCr\"]", "[\"\xF0\x9F\"]"}) {
+        const std::string response = "\xEF\xBB\xBF{\"echo\": " + echo + ", \"errors\": false}";
+        EXPECT_EQ(read_json_response(response)["errors"].text, "false");
+        EXPECT_EQ(read_json_response(response)["echo"].source, echo);
+    }
+    EXPECT_EQ(read_json_response("{\"\u00E9\": 1}")["\u00E9"].text, "1");
+    EXPECT_THROW(read_json_response("{\"errors\": false, \"a\": \"\xFC"), JsonError);
+}
+
 TEST(JsonReader, NamesAMistakeWithItsLineButQuotesNothing)
 {
     const std::pair<const char *, const char *> cases[] = {

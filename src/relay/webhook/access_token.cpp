@@ -34,7 +34,7 @@ std::string basic_login(const Auth &auth)
 // A JSON null if it is something else, such as the error page of a proxy.
 JsonValue body_of(const transport::HttpResponse &response)
 try {
-    return read_json(response.excerpt);
+    return read_json_response(response.excerpt);
 } catch (const JsonError &) {
     return {};
 }

@@ -103,7 +103,7 @@ std::vector<HttpResponse> read_bulk_response(const Options &options, std::span<c
                                !first.has_effect(Effect::truncate);
     JsonValue body;
     try {
-        body = read_json(response.excerpt);
+        body = read_json_response(response.excerpt);
     } catch (const JsonError &error) {
         // An object may report a failure in the part that could not be read.
         if (carries_items || trimmed(response.excerpt).starts_with('{'))
