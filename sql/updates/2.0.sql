@@ -21,15 +21,16 @@ $$;
 DROP FUNCTION IF EXISTS outbox.check_webhook;
 
 -- Earlier releases repaired PEM that was indented, quoted or joined, each time that they read it. Now OpenSSL gets the stored
--- text, and needs each marker on a line of its own. It skips comments and a byte order mark, so intact text stays as it is.
+-- text, and needs each marker on a line of its own. Text stays as it is if each block, outside of comments, has the usual form.
 CREATE FUNCTION outbox.with_repaired_pem(members jsonb, names text[]) RETURNS jsonb LANGUAGE sql AS $$
     SELECT members || coalesce(jsonb_object_agg(key, repaired), '{}')
       FROM jsonb_each_text(members),
            regexp_replace(value, '[^\x01-\x7e]|["'']', '', 'g') AS unquoted,
            regexp_replace(replace(unquoted, '----------', E'-----\n-----'), '(^|[\r\n])[\x01-\x20]*', E'\n', 'g') AS repaired
      WHERE key = ANY (names)
-       AND regexp_replace(encode(convert_to(value, getdatabaseencoding()), 'escape'), '^\\357\\273\\277', '')
-           ~ '(?n)^[^#\n]+-----(BEGIN|END) |\r[^\n]|-----\r?\n\r?\n[A-Za-z0-9+/]{64}|^[^#\n]*-----[^\s\w]'
+       AND regexp_replace(regexp_replace(encode(convert_to(value, getdatabaseencoding()), 'escape'), '^\\357\\273\\277', ''),
+                          '(?n)^-----BEGIN [A-Z ]+-----\r?\n([A-Za-z0-9+/=]+\r?\n)+-----END [A-Z ]+-----\r?$', '', 'g')
+           ~ '(^|[\r\n])[^#/;>\r\n]*-----BEGIN '
 $$;
 UPDATE outbox.webhook
    SET options = outbox.with_repaired_pem(options, '{ca}'), auth = outbox.with_repaired_pem(auth, '{certificate, key}')

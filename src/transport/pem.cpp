@@ -44,19 +44,18 @@ Certificate first_certificate(const std::string &chain)
 
 [[noreturn]] void refuse_pem(const std::string &what)
 {
-    throw OptionError(what + " is not valid PEM: " + tls_problem(),
-                      "Give the text of the file, not its path: with its line breaks, and without indentation or "
-                      "quotes.");
+    throw OptionError(what + " is not valid PEM" + (ERR_peek_error() != 0 ? ": " + tls_problem() : ""),
+                      "Give the file's text with its line breaks, and without indentation, quotes or blank lines.");
 }
 
 // OpenSSL takes a certificate that is indented or quoted for a comment, and skips it. So it must read as many as there
-// are, apart from those behind a #.
+// are, apart from those behind the sign of a comment.
 void require_certificates(const std::string &what, const std::string &text)
 {
     int expected = 0;
     std::istringstream lines(text);
     for (std::string line; std::getline(lines, line);)
-        if (line.find("BEGIN CERTIFICATE-") < line.find('#'))
+        if (line.find("BEGIN CERTIFICATE-") < line.find_first_of("#/;>"))
             ++expected;
     const auto reader = reader_of(text);
     int read = 0;

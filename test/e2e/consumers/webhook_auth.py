@@ -209,9 +209,11 @@ def test_the_update_repairs_the_stored_pem_that_a_release_accepted(make_server, 
     pg = releases.install_catalog(make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start(), release)
     own = authority.issue("updated", "IP:127.0.0.1")
     ca = authority.issue("unrelated").cert_file.read_text() + authority.ca_file.read_text()
-    intact = [str, lambda text: "\ufeff" + text.replace("\n", "\r\n"), "# Café\n\n{}\nsubject=a\n".format]
+    intact = [str, lambda text: "\ufeff" + text.replace("\n", "\r\n"), "# Café\n\n{}\nsubject=a\n".format,
+              lambda text: text + indent(text, "// ")]
     damaged = [lambda text: indent(text, "  "), lambda text: indent(text, "\xa0"), '"{}"'.format, lambda text: f"'{text.strip()}'",
-               lambda text: text.replace("-\n-", "--"), lambda text: text.replace("\n", "\r"), lambda text: text.replace("\n", "\n\n")]
+               lambda text: text.replace("-\n-", "--"), lambda text: text.replace("\n", "\r"), lambda text: text.replace("\n", "\n \n"),
+               lambda text: text.replace("-----END", "\n-----END"), lambda text: text.replace("\nMI", "\nM\u200bI")]
     with closing(Receiver(own)) as receiver:
         receiver.socket.context.load_verify_locations(authority.ca_file)
         receiver.socket.context.verify_mode = ssl.CERT_REQUIRED
@@ -221,7 +223,7 @@ def test_the_update_repairs_the_stored_pem_that_a_release_accepted(make_server, 
                        (number + 1, str(number), receiver.url, json.dumps({"ca": form(ca)}),
                         json.dumps({key: form(text) for key, text in pem(own).items()})))
         releases.update(pg)
-        assert pg.value("SELECT array_agg(options ->> 'ca' ORDER BY name) FROM outbox.webhook")[:len(intact)] == [
+        assert pg.value("SELECT array_agg(options ->> 'ca' ORDER BY webhook_id) FROM outbox.webhook")[:len(intact)] == [
             form(ca) for form in intact]
         create_webhook(pg, receiver, "new", ca=ca, auth=pem(own))
         emit(pg, 1)
@@ -337,6 +339,7 @@ def test_invalid_credentials_are_refused_at_the_call_without_quoting_them(pg, au
             ({"auth": good | {"key": indent(good["key"], "  ")}}, "without indentation"),
             ({"ca": good["certificate"] + indent(other["certificate"], "  ")}, "not valid PEM: no start line"),
             ({"ca": good["certificate"].strip() + other["certificate"]}, "not valid PEM: bad end line"),
+            ({"ca": good["certificate"].replace("-----END", "\n-----END")}, "not valid PEM(?!: the broker)"),
             ({"auth": pem(authority.issue("old", expired=True))}, "has expired"),
             ({"ca": good["certificate"] + good["key"]}, "contains a private key"), ({"ca": "ca.pem"}, "not valid PEM")]:
         with pytest.raises(psycopg.errors.InvalidParameterValue, match=error) as raised:
