@@ -40,6 +40,7 @@ MISTAKES = {
     "characters are not allowed": "a: b".encode("utf-16-le"),
     "line 3: ": "a: b\nc: d\ne: hunter2\x1b",
     "line 2, column 1: U+00A0": "a:\n\xa0\xa0b: c",
+    "line 2: U+2028": "a: b\nc: hunter2\u2028d: e",
     "line 1, column 4: U+FEFF": "a: \ufeffhunter2",
     "Begin a comment with #": "a:\n b: https://hunter2\n // c\n d: 1",
     "line 1, column 9: invalid JSON": '{"a": 1 /* hunter2 */}',

@@ -68,6 +68,7 @@ TEST(CredentialsText, NamesTheCauseAndNeverUsesThoseOfAnotherService)
         {"POSTGRES_USER=app\nPOSTGRES_PASSWORD=s3cret\n", "settings, but not RABBITMQ_USER"},
         {"AMQP_USER=relay\nAMQP_PASSWORD=s3cret\nDEBUG=1\n", "settings, but not RABBITMQ_USER"},
         {"RABBITMQ_USER=relay\nRABBITMQ_PASS=s3cret\n", "RABBITMQ_PASSWORD is missing or empty"},
+        {"RABBITMQ_USER=relay\nRABBITMQ_PASSWORD= # s3cret\n", "RABBITMQ_PASSWORD is missing or empty"},
         {"RABBITMQ_USER=\nRABBITMQ_PASSWORD=s3cret\n", "RABBITMQ_USER is missing or empty"},
         {"RABBITMQ_USER=relay\nRABBITMQ_PASSWORD='s3cret\n", "line 2 of the broker's credentials has no closing quote"},
         {"RABBITMQ_USER=relay\nRABBITMQ_PASSWORD=\"s3\"cret\"\n", "text after the closing quote"},

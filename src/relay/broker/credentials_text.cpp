@@ -33,11 +33,12 @@ std::string_view take_line(std::string_view *text)
 }
 
 // The value of a .env line, without quotes or a comment.
-std::string env_value(std::string_view text, int line)
+std::string env_value(std::string_view typed, int line)
 {
     constexpr const char *variable = "a variable, which is not replaced";
+    std::string_view text = trimmed(typed);
     if (!text.starts_with('"') && !text.starts_with('\'')) {
-        text = trimmed(text.substr(0, std::min(text.find(" #"), text.find("\t#"))));
+        text = trimmed(typed.substr(0, std::min(typed.find(" #"), typed.find("\t#"))));
         if (text.find("${") != std::string_view::npos)
             refuse_env_value(line, variable);
         return std::string(text);
@@ -70,7 +71,7 @@ std::optional<Credentials> credentials_of_env(std::string_view text)
         const std::size_t equals = line.find('=');
         const std::string_view name = trimmed(line.substr(0, equals));
         if (equals != std::string_view::npos && is_one_of(name, {"RABBITMQ_USER", "RABBITMQ_PASSWORD"}))
-            (name == "RABBITMQ_USER" ? user : password) = env_value(trimmed(line.substr(equals + 1)), number);
+            (name == "RABBITMQ_USER" ? user : password) = env_value(line.substr(equals + 1), number);
     }
     if (!user && !password)
         return std::nullopt;

@@ -22,6 +22,8 @@ NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+([eE][-+]?[0-9]+)?)?")
 AMBIGUOUS = re.compile(r"yes|no|on|off|-?[0-9]+e[-+]?[0-9]+", re.IGNORECASE)
 # To YAML, the spaces and quotes of a word processor are letters, so they would silently become part of a name or a secret.
 FALSE_PUNCTUATION = re.compile(r"(?:-|[\w-]+:)?[\xa0\u2000-\u200b\u202f\u2060\u3000\ufeff]|[\u2018\u201c\u201e]")
+# PyYAML ends a line at these, and editors do not.
+HIDDEN_LINE_BREAK = re.compile("\x85|\u2028|\u2029".encode())
 # Some of PyYAML's messages end with a quotation from the file, which may be part of a secret.
 QUOTATION = re.compile(r"(, but (found|got)|(?<=character)|(?<=handle)|(?<=anchor)) ['\"].*")
 
@@ -131,6 +133,9 @@ def syntax_mistake(error: Any) -> Mistake:
 
 
 def load(data: bytes) -> object:
+    if found := HIDDEN_LINE_BREAK.search(data):
+        line = data.count(b"\n", 0, found.start()) + 1
+        raise Mistake(f"line {line}: U+{ord(found[0].decode()):04X} is an invisible line break", "Use ordinary line breaks.")
     try:
         check_events(yaml.parse(data, Loader))
         return next((document for document in yaml.load_all(data, Loader) if document is not None), None)
