@@ -4,7 +4,8 @@
 //
 // COMMIT PREPARED wakes the lanes and announces changed relays, as other commits do.
 //
-// A restore and a subscription are reported to relay/store/migration_guard.hpp, and a rename to stored_names.hpp.
+// A restore and a subscription are reported to relay/store/migration_guard.hpp, and a rename to stored_names.hpp. A
+// restore skips the privileges on functions that the extension no longer has.
 //
 // DROP EXTENSION needs no hold, as workers keep no lock between their transactions: they are only told at commit. A
 // drop or an update of the extension gives way in a deadlock (giving_way.hpp).
@@ -25,11 +26,13 @@
 extern "C" {
 #include "access/htup_details.h"
 #include "access/xact.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_database.h"
 #include "commands/dbcommands.h"
 #include "commands/defrem.h"
 #include "nodes/parsenodes.h"
+#include "parser/parse_func.h"
 #include "pgstat.h"
 #include "storage/latch.h"
 #include "storage/proc.h"
@@ -130,6 +133,24 @@ bool subscribes(Node *statement)
            !XactReadOnly;
 }
 
+// After GRANT ON ALL FUNCTIONS, a release's dump has a statement for each of its functions. One that failed would undo
+// the whole of a restore with --single-transaction.
+bool skips_restored_privilege(Node *statement)
+{
+    if (!IsA(statement, GrantStmt) || !pg::is_restoring())
+        return false;
+    const GrantStmt *grant = castNode(GrantStmt, statement);
+    if (list_length(grant->objects) != 1 || !IsA(linitial(grant->objects), ObjectWithArgs))
+        return false;
+    auto *routine = linitial_node(ObjectWithArgs, grant->objects);
+    if (list_length(routine->objname) != 2 || std::strcmp(strVal(linitial(routine->objname)), "outbox") != 0 ||
+        !OidIsValid(pg::extension_oid()) || OidIsValid(LookupFuncWithArgs(OBJECT_ROUTINE, routine, true)))
+        return false;
+    ereport(WARNING, errmsg("skipping a privilege on %s(), which does not exist", NameListToString(routine->objname)),
+            errhint("If the extension has removed this function, its changelog names the replacement."));
+    return true;
+}
+
 // Asks the database's workers to end. Returns whether there are any left.
 bool end_workers(Oid database)
 {
@@ -184,6 +205,8 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
                 QueryCompletion *completion)
 {
     Node *statement = planned->utilityStmt;
+    if (skips_restored_privilege(statement))
+        return;
     const bool wakes_lanes = commits_prepared(statement);
     const bool may_change_relays = wakes_lanes && has_prepared_relay_change();
     if (const Oid database = database_to_hold(statement); OidIsValid(database) && hold_database(database)) {
@@ -197,7 +220,10 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
         announce_relay_change_at_commit();
     if (subscribes(statement) && !pg::is_update_pending())
         pg::entry(note_subscription);
-    const bool restores = restores_extension(statement) && !pg::is_update_pending();
+    const bool restores = restores_extension(statement);
+    if (restores)
+        pg::require_current_catalog();
+    const bool updates = updates_extension(statement) && pg::is_update_pending();
     const bool creates = restores && !OidIsValid(pg::extension_oid());
     const bool takes_name = supervisor::may_take_name(statement) && !pg::is_update_pending();
     const List *names = takes_name ? pg::entry([&] { return supervisor::names_at_risk(statement); }) : NIL;
@@ -221,6 +247,8 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     }
     if (restores)
         pg::entry([&] { note_restore(creates); });
+    if (updates && !pg::is_update_pending())
+        pg::entry(note_update);
     if (takes_name)
         pg::entry([&] { supervisor::warn_of_lost_names(statement, names); });
 }

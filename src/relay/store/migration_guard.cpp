@@ -33,6 +33,12 @@ void pause_fresh_default()
     pg::call([] { announce_relay_change_at_commit(); });
 }
 
+void pause_if_subscribed()
+{
+    if (!pg::select<>("SELECT FROM pg_subscription WHERE subdbid = $1", {MyDatabaseId}).empty())
+        pause_fresh_default();
+}
+
 } // namespace
 
 void note_restore(bool has_created_extension)
@@ -44,8 +50,7 @@ void note_restore(bool has_created_extension)
         // The dump has its own choice. An old dump without that table counts as not having opted in.
         if (has_created_extension)
             pg::query("DELETE FROM outbox.restore_protection");
-        if (!pg::select<>("SELECT FROM pg_subscription WHERE subdbid = $1", {MyDatabaseId}).empty())
-            pause_fresh_default();
+        pause_if_subscribed();
     });
 }
 
@@ -53,6 +58,11 @@ void note_subscription()
 {
     if (has_guard())
         log::as_owner(pause_fresh_default);
+}
+
+void note_update()
+{
+    log::as_owner(pause_if_subscribed);
 }
 
 } // namespace outbox::relay

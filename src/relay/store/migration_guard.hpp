@@ -2,7 +2,7 @@
 // therefore publish with the wrong options. So it is paused in a database that was restored from a dump and has a
 // subscription. Other schema-only copies publish, because frameworks create new databases that way.
 //
-// C++ regime, inside a transaction. Both do nothing unless the extension is installed and up to date.
+// C++ regime, inside a transaction. They do nothing without the extension, and require that it is up to date.
 #pragma once
 
 namespace outbox::relay {
@@ -11,5 +11,7 @@ namespace outbox::relay {
 void note_restore(bool has_created_extension);
 // Before a subscription is created or changed.
 void note_subscription();
+// After ALTER EXTENSION UPDATE, for the subscriptions that were created while it was pending.
+void note_update();
 
 } // namespace outbox::relay

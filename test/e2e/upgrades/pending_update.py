@@ -186,6 +186,14 @@ def test_a_table_with_a_contract_still_gets_partitions_but_no_columns(pg):
     assert refusal_of(pg, "ALTER TABLE log ADD color text")
 
 
+@pytest.mark.parametrize("release", [LATEST])
+def test_the_migration_guard_sees_a_subscription_that_is_older_than_the_update(pg):
+    pg.execute("UPDATE outbox.installation SET restored = true")
+    pg.execute("CREATE SUBSCRIPTION s CONNECTION 'host=127.0.0.1 port=1' PUBLICATION p WITH (connect = false, slot_name = none)")
+    releases.update(pg)
+    assert pg.execute("SELECT name, paused, paused_by FROM outbox.relay") == [("default", True, "the migration guard")]
+
+
 def test_the_extension_can_be_dropped_and_created_again(pg):
     with pg.connect() as session:
         session.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay")

@@ -151,6 +151,7 @@ CONFIGURATION = {
 def test_a_dump_of_a_release_restores_into_a_fresh_installation(make_server, release, is_real):
     old = make_server(outbox_relay__databases="none")
     current, content = old.bin, ADMINISTRATION + "".join(sql for version, sql in CONFIGURATION.items() if version <= release)
+    content += "GRANT EXECUTE ON ALL ROUTINES IN SCHEMA outbox TO app;"     # also on those that have been removed since
     if is_real:
         old.bin = programs(release)
         old.start().install().execute(content)
@@ -169,9 +170,10 @@ def test_a_dump_of_a_release_restores_into_a_fresh_installation(make_server, rel
             after = [row for row, in new.execute(f"SELECT to_jsonb(t) FROM {table} AS t ORDER BY t::text")]
             assert len(after) == len(before) and all(b.items() <= a.items() for b, a in zip(before, after)), table
             rows += len(before)
-    assert rows >= 3
+    assert rows >= 3 and new.value("SELECT has_function_privilege('app', 'outbox.track'::regproc, 'EXECUTE')")
     assert new.value("SELECT target::text FROM tracked") == "t"
     old.bin = current
     update(old.restart())
-    new.execute("UPDATE outbox.installation SET restored = false")
+    for pg in (new, old):       # only the update extends that grant
+        pg.execute("UPDATE outbox.installation SET restored = false; GRANT EXECUTE ON ALL ROUTINES IN SCHEMA outbox TO app")
     assert differences(new, old) == []
