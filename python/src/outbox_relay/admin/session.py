@@ -27,7 +27,6 @@ SQL_EDITION = """
 VERSIONS = """
     SELECT installed_version, default_version FROM pg_catalog.pg_available_extensions
      WHERE name = 'outbox_relay' AND installed_version IS NOT NULL"""
-UPGRADE = "Run outbox-relay upgrade, or ALTER EXTENSION outbox_relay UPDATE, as a superuser."
 
 
 def has_sql_edition(connection: Connection) -> bool:
@@ -38,12 +37,16 @@ def version_number(version: str) -> list[int]:
     return [int(part) for part in version.split(".") if part.isdecimal()]
 
 
-def why_outdated(connection: Connection) -> str | None:
-    """Ask first. The server refuses our functions then, but a query on an older catalog may fail before it calls one."""
+def version_mismatch(connection: Connection) -> tuple[str, str] | None:
+    """Returns the problem and its remedy. Ask first: a query on another catalog may fail before the server can refuse it."""
     found = connection.execute(VERSIONS).fetchone()
-    if not found or version_number(found["installed_version"]) >= version_number(found["default_version"]):
+    if not found or found["installed_version"] == found["default_version"]:
         return None
-    return f"this database has version {found['installed_version']} of the extension, but the server has {found['default_version']}"
+    installed, available = found["installed_version"], found["default_version"]
+    return (f"this database has version {installed} of the extension, but the server has {available}",
+            "Run outbox-relay upgrade, or ALTER EXTENSION outbox_relay UPDATE, as a superuser."
+            if version_number(installed) < version_number(available)
+            else f"Install version {installed} on the server, and restart it. There is no downgrade.")
 
 
 class LenientText(Loader):

@@ -12,8 +12,8 @@ from psycopg.conninfo import make_conninfo
 from psycopg.rows import dict_row
 
 from outbox_relay.admin import conninfo
-from outbox_relay.admin.session import (FIXED_SETTINGS, PRIVILEGES, UPGRADE, VERSIONS, Connection, Row, accept_any_bytes,
-                                        has_sql_edition, why_outdated)
+from outbox_relay.admin.session import (FIXED_SETTINGS, PRIVILEGES, VERSIONS, Connection, Row, accept_any_bytes,
+                                        has_sql_edition, version_mismatch)
 from outbox_relay.cli.exits import Exit, Failure
 from outbox_relay.cli.output import warn
 
@@ -53,8 +53,8 @@ class Server:
                 if not accepts_sql_edition and has_sql_edition(connection):
                     raise Failure("this database has the SQL edition, which only captures events",
                                   "Run this command on the second server, which delivers them. Here, status and tail work.")
-                if not accepts_outdated and (reason := why_outdated(connection)):
-                    raise Failure(reason, UPGRADE)
+                if not accepts_outdated and (mismatch := version_mismatch(connection)):
+                    raise Failure(*mismatch)
                 yield connection
             except psycopg.Error as error:
                 raise Failure(*map(redact, explain(connection, error)),

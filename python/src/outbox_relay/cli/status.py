@@ -4,7 +4,7 @@ from argparse import Namespace
 
 from outbox_relay.admin import advice, pulls
 from outbox_relay.admin.destinations import DESTINATIONS, PROBLEMS, WORST_FIRST, with_details, with_status
-from outbox_relay.admin.session import UPGRADE, Connection, Row, has_sql_edition, why_outdated
+from outbox_relay.admin.session import Connection, Row, has_sql_edition, version_mismatch
 from outbox_relay.cli.database import Server, may_use, query, transaction
 from outbox_relay.cli.exits import Exit
 from outbox_relay.cli.output import cell, print_json, print_table
@@ -43,9 +43,9 @@ def describe_destination(row: Row, pulled: dict[str, Row], responses: dict[str, 
 
 def read_extension(connection: Connection) -> tuple[list[Row], list[Row], list[str]]:
     """Returns the problems, the destinations, and notes on where to find what they lack."""
-    if reason := why_outdated(connection):
-        return [{"severity": "failing", "kind": None, "name": None, "problems": ["extension outdated"], "detail": reason,
-                 "advice": UPGRADE}], [], []
+    if mismatch := version_mismatch(connection):
+        return [{"severity": "failing", "kind": None, "name": None, "problems": ["versions differ"], "detail": mismatch[0],
+                 "advice": mismatch[1]}], [], []
 
     def read(sql: str) -> list[Row]:
         return with_details(connection, query(connection, with_status(sql)))

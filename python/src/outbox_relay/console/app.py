@@ -13,7 +13,7 @@ from flask import Flask, Response, abort, g, render_template, request
 from flask_wtf.csrf import CSRFError, CSRFProtect
 from werkzeug.exceptions import HTTPException
 
-from outbox_relay.admin.session import UPGRADE, has_sql_edition, why_outdated
+from outbox_relay.admin.session import has_sql_edition, version_mismatch
 from outbox_relay.console import actions, events, formats, jobs, login, pages, scheduled, webhooks
 from outbox_relay.console.database import STATEMENT_TIMEOUT, Database, Unreachable
 from outbox_relay.console.queries import may_use
@@ -62,8 +62,8 @@ def error_page(status: int, title: str, message: str | None, hint: str | None = 
 
 
 def refuse_outdated_extension() -> tuple[str, int] | None:
-    if "connection" in g and (reason := why_outdated(g.connection)):
-        return error_page(503, "The extension is outdated", f"{reason.capitalize()}.", UPGRADE)
+    if "connection" in g and (mismatch := version_mismatch(g.connection)):
+        return error_page(503, "The versions of the extension differ", f"{mismatch[0].capitalize()}.", mismatch[1])
     return None
 
 

@@ -114,6 +114,14 @@ GRANTS = """
                                          NOT is_grantable AND (role = 0 OR pg_has_role(g.oid, role, 'USAGE')),
                                          false) AS has_it) AS privilege
      WHERE grantee <> r.proowner AND (grantee IS DISTINCT FROM role OR is_grantable)"""
+CREDENTIALS = """
+    SELECT source, 'it needs two lines, RABBITMQ_USER and RABBITMQ_PASSWORD, JSON with "user" and "password", '
+                   || 'or for SQS the JSON of credential_process', NULL
+      FROM (SELECT name FROM pg_settings WHERE name ~ '^outbox_relay.credentials_' AND setting <> ''
+            UNION
+            SELECT format('%%s of server "%%s"', option_name, srvname)
+              FROM pg_user_mapping JOIN pg_foreign_server AS s ON s.oid = umserver, pg_options_to_table(umoptions)
+             WHERE option_name ~ '^credentials_' AND ('pg_foreign_data_wrapper'::regclass, srvfdw) IN (TABLE members)) AS s (source)"""
 
 CHECKS = (
     Check("2.0", "dependent objects",
@@ -134,6 +142,9 @@ CHECKS = (
           "2.0 removes outbox.ack() and outbox.nack(). The database cannot tell whether the clients of these relays call them.",
           """SELECT format('relay "%%s"', name), 'its clients must call outbox.ack_events(relay, event_ids)', NULL
                FROM outbox.relay WHERE options ->> 'consumer' IS NOT NULL"""),
+    Check("2.0", "credentials",
+          "2.0 accepts only the documented forms of credentials, and no other prefixes, spellings or nestings. The database cannot "
+          "tell what these files and commands hold.", CREDENTIALS),
 )
 
 # pg_cron keeps the jobs of all databases in one of them.
