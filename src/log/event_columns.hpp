@@ -1,6 +1,5 @@
 // The columns of an event, found by their names wherever it is written or read: a newer library may meet an older
-// catalog, until ALTER EXTENSION UPDATE, and an older library a newer one. A column that the catalog does not have is
-// not written, and reads as null; one that the library does not know stays null, so it must be allowed to.
+// catalog, until ALTER EXTENSION UPDATE. A column that the catalog does not have is not written, and reads as null.
 #pragma once
 
 #include "pg/postgres.hpp"

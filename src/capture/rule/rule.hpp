@@ -134,7 +134,7 @@ inline constexpr ColumnDefault column_defaults[] = {{&Rule::soft_delete, "delete
 Rule parse_rule(Jsonb *json);
 
 // only_given: leaves out the keys that the rule leaves out, so that their defaults still apply.
-// "excluded_changes", "coalesce" and "lists" appear only if in use, so an older library can read every other rule.
+// "excluded_changes", "coalesce" and "lists" appear only if in use.
 Jsonb *rule_to_jsonb(const Rule &rule, bool only_given = false);
 
 // A key that names columns.

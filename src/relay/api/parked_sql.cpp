@@ -64,8 +64,7 @@ void refuse_if_awaited(const std::string &relay, const std::string &relay_id, st
              "SELECT FROM outbox.parked AS p WHERE relay_id = $1::integer AND id = $2::bigint AND " OUTBOX_AWAITED,
              {relay_id, std::to_string(id)})
              .empty())
-        throw pg::Error("event " + std::to_string(id) + " of relay \"" + relay +
-                            "\" was skipped, but the relay has not reached it yet",
+        throw pg::Error("this event of relay \"" + relay + "\" was skipped, but the relay has not reached it yet",
                         ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                         "Try again after the relay has passed the event in the log.");
 }
