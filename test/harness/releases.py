@@ -1,5 +1,6 @@
 """The released versions, which come from the git history, and the one in development."""
 
+import json
 import os
 import re
 import subprocess
@@ -94,6 +95,15 @@ def as_released(pg, dbname="postgres"):
         session.execute(set_version, (CURRENT,))
         yield session
         session.execute(set_version, (version,))
+
+
+def track_manually(session, table, rule):
+    """Today's outbox.track() needs today's tables. The role keeps the event triggers of 1.0 from running."""
+    session.execute("SET LOCAL session_replication_role = replica")
+    for name, events, level in [("!outbox_capture", "INSERT OR UPDATE OR DELETE", "ROW"),
+                                ("!outbox_capture_truncate", "TRUNCATE", "STATEMENT")]:
+        session.execute(f"""CREATE TRIGGER "{name}" AFTER {events} ON {table}
+                            FOR EACH {level} EXECUTE FUNCTION outbox.capture('{json.dumps(rule)}')""")
 
 
 def programs(version):

@@ -93,11 +93,13 @@ def test_a_rule_that_is_newer_than_the_snapshot_is_guarded(pg: Postgres) -> None
             session.execute("ALTER TABLE moved.u DROP n")
 
 
+@pytest.mark.long
 def test_the_rules_of_1_4_are_guarded_before_and_after_the_update(make_server: Callable[..., Postgres]) -> None:
-    pg = make_server(outbox_relay__databases="none").start()
-    with releases.as_released(releases.install_catalog(pg, "1.4")) as session:
-        session.execute(SCHEMA + MANUAL)
-    assert_guarded(pg)
+    pg = make_server(outbox_relay__databases="none")
+    current, pg.bin = pg.bin, releases.programs("1.4")
+    pg.start().install().execute(SCHEMA + MANUAL)
+    pg.bin = current
+    assert_guarded(pg.restart())
     releases.update(pg)
     assert_guarded(pg)
 

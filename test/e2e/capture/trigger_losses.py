@@ -250,8 +250,9 @@ def test_a_clean_restore_leaves_no_problem_and_a_dump_keeps_one(pg: Postgres) ->
 def test_the_update_finds_a_loss_that_the_release_could_not_record(make_server: MakeServer, release: str) -> None:
     pg = make_server(outbox_relay__databases="none").start()
     with releases.as_released(releases.install_catalog(pg, release)) as session:
-        session.execute(SCHEMA)
-    pg.execute(DROP_ROW)
+        session.execute(SCHEMA.partition("SELECT outbox.track")[0])
+        releases.track_manually(session, "orders", {"entity": "order", "exclude": ["card"]})
+        session.execute(DROP_ROW)
     releases.update(pg)
     assert problems(pg) == missing(ROW)
     assert "is missing" in pg.value("SELECT reason FROM outbox.track_schema('public') WHERE target = 'orders'::regclass")

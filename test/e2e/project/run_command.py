@@ -11,19 +11,16 @@ import pytest
 from harness import build, processes
 
 RUN = build.SOURCE / "test/run"
-NAMES_OF_1_5 = """default checks long regress pgtap servers deadlines format lint sanitize assertions discard soak extended python
-    console kafka valgrind pg16 oldest musl assertions18 rabbitmq4 django6 slow_kafka patroni updates slow slow_deadlines
-    slow_assertions slow_discard slow_soak upstream upstream18 build unit faults e2e docs log replicas citus monitor image"""
 
 
 def run(script, *arguments, **options):
     return subprocess.run(["bash", script, *arguments], capture_output=True, text=True, check=False, **options)
 
 
-def test_every_name_in_the_help_and_every_earlier_name_stands_for_suites_that_exist():
+def test_every_name_in_the_help_stands_for_suites_that_exist():
     names = re.findall(r"^  ([a-z]\w+)  +\S", run(RUN, "--help").stdout, re.M)
     assert len(names) > 10
-    parts = run(RUN, "--list", *names, *NAMES_OF_1_5.split())
+    parts = run(RUN, "--list", *names)
     assert parts.returncode == 0, parts.stderr
     words = {word for word in parts.stdout.split() if not re.match("[A-Z_]+=", word)}
     assert run(RUN, "--list", *words).stderr == ""

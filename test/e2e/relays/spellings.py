@@ -30,7 +30,7 @@ def test_credentials_files_are_read_and_never_shown(stage):
     stage.pg.set(outbox_relay__credentials_file=path)
     stage.pg.restart()
     for text in ("\ufefffiled\r\ns3 #cret\r\n", "\ufeff" + secret, json.dumps({"ARN": "a", "SecretString": secret}),
-                 "PASSWORD='s3 #cret'\nUSER=filed",
+                 "RABBITMQ_PASSWORD='s3 #cret'\nRABBITMQ_USER=filed",
                  '# x\nPOSTGRES_USER=a\nPOSTGRES_PASSWORD=b\nexport RABBITMQ_USER=filed # y\nRABBITMQ_PASSWORD="s3 #cret"'):
         path.write_text(text, encoding="utf-8")
         stage.pg.execute("""SELECT outbox.declare_queue('default', 'filed', '{"dead_letters": false}')""")

@@ -1,6 +1,5 @@
 """Between the restart with a new library and ALTER EXTENSION UPDATE: writes make events, and everything else waits."""
 
-import json
 import time
 from pathlib import Path
 
@@ -8,7 +7,7 @@ import psycopg
 import pytest
 
 from harness import build, releases
-from harness.releases import CURRENT, LATEST, as_released, install_catalog
+from harness.releases import CURRENT, LATEST, as_released, install_catalog, track_manually
 from harness.stage import Stage
 from harness.waiting import wait_until
 
@@ -38,15 +37,6 @@ SAMPLE = """
             END;
         END LOOP;
     END $$"""
-
-
-def track_manually(session, table, rule):
-    """Today's outbox.track() needs today's tables. The role keeps the event triggers of 1.0 from running."""
-    session.execute("SET LOCAL session_replication_role = replica")
-    for name, events, level in [("!outbox_capture", "INSERT OR UPDATE OR DELETE", "ROW"),
-                                ("!outbox_capture_truncate", "TRUNCATE", "STATEMENT")]:
-        session.execute(f"""CREATE TRIGGER "{name}" AFTER {events} ON {table}
-                            FOR EACH {level} EXECUTE FUNCTION outbox.capture('{json.dumps(rule)}')""")
 
 
 def install(pg, release):
