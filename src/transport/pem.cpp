@@ -45,7 +45,7 @@ Certificate first_certificate(const std::string &chain)
 [[noreturn]] void refuse_pem(const std::string &what)
 {
     throw OptionError(what + " is not valid PEM" + (ERR_peek_error() != 0 ? ": " + tls_problem() : ""),
-                      "Give the file's text with its line breaks, and without indentation, quotes or blank lines.");
+                      "Remove indentation, quotes and blank lines. Give the text of the file, not its path.");
 }
 
 // OpenSSL takes a certificate that is indented or quoted for a comment, and skips it. So it must read as many as there

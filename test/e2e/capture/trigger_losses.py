@@ -252,7 +252,9 @@ def test_the_update_finds_a_loss_that_the_release_could_not_record(make_server: 
     with releases.as_released(releases.install_catalog(pg, release)) as session:
         session.execute(SCHEMA.partition("SELECT outbox.track")[0])
         releases.track_manually(session, "orders", {"entity": "order", "exclude": ["card"]})
-        session.execute(DROP_ROW)
+        # Today's library would record the loss.
+        session.execute("""WITH lost AS (DELETE FROM pg_trigger WHERE tgname = %s RETURNING oid)
+                           DELETE FROM pg_depend WHERE objid IN (TABLE lost)""", (ROW,))
     releases.update(pg)
     assert problems(pg) == missing(ROW)
     assert "is missing" in pg.value("SELECT reason FROM outbox.track_schema('public') WHERE target = 'orders'::regclass")
