@@ -22,9 +22,9 @@ JOINED := $(filter-out $(STANDALONE),$(COMMON_SOURCES))
 UNITS := $(addsuffix unit.o,$(sort $(dir $(JOINED))))
 COMMON_OBJS = $(UNITS) $(STANDALONE:.cpp=.o)
 OBJS = $(filter-out src/sender/%,$(COMMON_OBJS))
-# The program that runs the modules of destinations. It is installed next to the library, which finds it there.
+# The program that runs the modules of destinations, and the AMQP client of an inbox. It is installed next to the library, which finds it there.
 SENDER = outbox_relay_sender
-SENDER_OBJS = $(filter-out src/transport/amqp/%,$(filter src/base/% src/sender/% src/transport/%,$(COMMON_OBJS)))
+SENDER_OBJS = $(filter src/base/% src/sender/% src/transport/%,$(COMMON_OBJS))
 # Function names and line numbers are enough for a stack trace or a profile. Without the directory's name, the objects
 # are the same in every copy of the sources, so ccache can reuse those of the demo or the tests.
 DEBUG_INFO ?= -g1 '-fdebug-prefix-map=$(CURDIR)=.'
@@ -107,7 +107,7 @@ $(OPTIONAL_LIBS): outbox_relay_%.so:
 	$(CXX) -shared $(LDFLAGS) -o $@ $^ $(shell pkg-config --libs $(PACKAGES_$*))
 
 $(SENDER): $(SENDER_OBJS)
-	$(CXX) $(LDFLAGS) $(LDFLAGS_EX) -o $@ $^ -lssl -lcrypto -lresolv -ldl -pthread
+	$(CXX) $(LDFLAGS) $(LDFLAGS_EX) -o $@ $^ -lrabbitmq -lssl -lcrypto -lresolv -ldl -pthread
 
 .PHONY: install-modules uninstall-modules
 all: $(OPTIONAL_LIBS) $(SENDER)

@@ -17,6 +17,8 @@ struct DeadLetterQueue {
     std::uint32_t refusals = 0; // in a row
     std::chrono::steady_clock::time_point seen_at{};
     std::chrono::steady_clock::time_point ask_at{};
+
+    bool operator==(const DeadLetterQueue &) const = default;
 };
 
 using DeadLetterQueues = std::array<DeadLetterQueue, 8>;

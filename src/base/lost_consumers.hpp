@@ -11,6 +11,7 @@
 #include <chrono>
 #include <cstdint>
 #include <optional>
+#include <tuple>
 
 namespace outbox {
 
@@ -67,6 +68,13 @@ class LostConsumers {
     void forget_time() { timeout_at_ = {}; }
     bool any() const { return lost_ > 0; }
     Time timeout_at() const { return timeout_at_; }
+
+    // For the way to the sender and back.
+    static auto members_of(auto &self)
+    {
+        return std::tie(self.queue_, self.timeout_at_, self.lost_, self.others_, self.subscribed_);
+    }
+    bool operator==(const LostConsumers &) const = default;
 
   private:
     std::uint64_t queue_ = 0;

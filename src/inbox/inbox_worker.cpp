@@ -60,13 +60,11 @@ InboxConfig load_inbox_config(const relay::LaneIdentity &identity)
     return config;
 }
 
-transport::AmqpConsumer::Options consumer_options(const InboxConfig &config)
+std::uint16_t prefetch_of(const InboxConfig &config)
 {
     // What has been prefetched when the inbox becomes full is parked too.
     constexpr std::size_t max_prefetch = 1000;
-    return {.queue = config.options.queue,
-            .prefetch = static_cast<std::uint16_t>(std::clamp<std::size_t>(config.rules.max_parked, 1, max_prefetch)),
-            .longest_silence = std::chrono::seconds(config.options.shared.handler.timeout / 1000)};
+    return static_cast<std::uint16_t>(std::clamp<std::size_t>(config.rules.max_parked, 1, max_prefetch));
 }
 
 class InboxWorker {
@@ -199,7 +197,7 @@ void InboxWorker::configure()
         processor_.emplace(identity_, config_.options, config_.rules, display_, changes_seen_);
         subscription_.reset();
         if (config_.broker)
-            subscription_.emplace(*config_.broker, consumer_options(config_), display_);
+            subscription_.emplace(*config_.broker, config_.options.queue, prefetch_of(config_), display_);
     }
     processor_->reload();
     stale_ = changes_seen_ != changes;

@@ -1,6 +1,8 @@
 #include "inbox/subscription.hpp"
 
 #include "pg/settings.hpp"
+#include "relay/broker/senders.hpp"
+#include "transport/amqp/rabbitmq_c.hpp"
 #include "worker/notes.hpp"
 #include "worker/worker.hpp"
 
@@ -17,9 +19,10 @@ constexpr auto longest_hold = 10s;
 
 } // namespace
 
-Subscription::Subscription(relay::RelayBroker broker, transport::AmqpConsumer::Options options,
+Subscription::Subscription(relay::RelayBroker broker, std::string queue, std::uint16_t prefetch,
                            relay::LaneDisplay &display)
-    : options_(std::move(options)), display_(display), backoff_(250ms, 10s, static_cast<unsigned>(MyProcPid))
+    : queue_(std::move(queue)), prefetch_(prefetch), display_(display),
+      backoff_(250ms, 10s, static_cast<unsigned>(MyProcPid))
 {
     hosts_.broker = std::move(broker);
     hosts_.broker.target.dead_letters = &display_.counts().dead_letter_queues;
@@ -32,25 +35,35 @@ Subscription::~Subscription()
     display_.show();
 }
 
+relay::Retry Subscription::retry_after(const transport::Error &error)
+{
+    using Kind = transport::Error::Kind;
+    relay::Retry retry{.problem = error.what(),
+                       .awaits_lease = error.kind() == Kind::leased || error.kind() == Kind::lingering};
+    if (error.kind() == Kind::lingering) {
+        const auto left = display_.counts().lost_consumers.timeout_at() - Clock::now();
+        retry.hint = "The inbox resumes automatically after three heartbeats.";
+        retry.delay = std::min(backoff_.next(), std::chrono::ceil<std::chrono::milliseconds>(left));
+    } else if (error.kind() == Kind::leased) {
+        retry.hint = "Stop the other consumer, or give the inbox a separate queue.";
+    } else if (error.reply_code() == AMQP_NOT_FOUND) {
+        retry.hint = "Create the queue, for example with outbox.declare_queue().";
+    } else if (hosts_.next()) {
+        retry.delay = 0ms;
+    }
+    return retry;
+}
+
 void Subscription::guarded(const std::function<void()> &action)
 {
     relay::Retry retry;
     try {
         return action();
-    } catch (const transport::LostConsumerRemains &error) {
-        const auto left = display_.counts().lost_consumers.timeout_at() - Clock::now();
-        retry = {.problem = error.what(),
-                 .hint = "The inbox resumes automatically after three heartbeats.",
-                 .delay = std::min(backoff_.next(), std::chrono::ceil<std::chrono::milliseconds>(left)),
-                 .awaits_lease = true};
+    } catch (const transport::remote::SenderError &error) {
+        display_.count_sender_failure(error.what());
+        retry = {.problem = error.what(), .hint = error.hint()};
     } catch (const transport::Error &error) {
-        retry = {.problem = error.what(), .awaits_lease = error.kind() == transport::Error::Kind::leased};
-        if (retry.awaits_lease)
-            retry.hint = "Stop the other consumer, or give the inbox a separate queue.";
-        else if (error.reply_code() == AMQP_NOT_FOUND)
-            retry.hint = "Create the queue, for example with outbox.declare_queue().";
-        else if (hosts_.next())
-            retry.delay = 0ms;
+        retry = retry_after(error);
     } catch (const relay::OptionError &error) {
         retry = {.problem = error.what(), .hint = error.hint()};
     }
@@ -76,7 +89,9 @@ void Subscription::connect()
         const relay::ShownWait shown(relay::Wait::connection);
         const transport::Target target = hosts_.prepare();
         display_.broker(target.url.redacted(hosts_.endpoint()));
-        consumer_.emplace(target, hosts_.endpoint(), options_, display_.counts().lost_consumers);
+        consumer_.emplace(relay::inbox_sender_config(),
+                          transport::remote::ConsumerTarget{target, hosts_.endpoint(), queue_, prefetch_},
+                          display_.counts().lost_consumers, relay::stop_requested);
         display_.show();
         wait_set_.emplace(consumer_->socket());
         hosts_.succeeded();
@@ -145,25 +160,23 @@ void Subscription::receive()
     const std::size_t limit = pg::settings::kilobytes(pg::settings::batch_bytes);
     std::size_t bytes = 0;
     for (const transport::Incoming &message : received_)
-        bytes += message.body.size();
-    while (auto message = bytes < limit ? consumer_->receive() : std::nullopt) {
-        bytes += received_.emplace_back(std::move(*message)).body.size();
+        bytes += message.bytes();
+    const transport::remote::RemoteConsumer::Sink keep = [&](transport::Incoming &&message) {
+        bytes += received_.emplace_back(std::move(message)).bytes();
         ++held_;
         redelivered_ = received_.back().redelivered ? held_ : redelivered_;
-        held_since_ = held_since_.value_or(Clock::now());
-    }
+        held_since_ = held_since_ ? held_since_ : Clock::now();
+    };
+    for (bool has_more = true; has_more && bytes < limit;)
+        has_more = consumer_->receive(keep);
     buffer_full_ = bytes >= limit;
-    if (buffer_full_ && Clock::now() >= heartbeat_at_) {
-        consumer_->send_heartbeat();
-        heartbeat_at_ = Clock::now() + 1s;
-    }
 }
 
 // Messages also wait unread in the socket, so their age is unknown. But the broker sends at most `prefetch` ahead.
 void Subscription::watch_held_messages()
 {
     const bool caught_up = held_ == 0 && !buffer_full_ && !(connected() && consumer_->has_partial_message());
-    if (caught_up || committed_since_ >= options_.prefetch) {
+    if (caught_up || committed_since_ >= prefetch_) {
         held_since_ = caught_up ? std::nullopt : std::optional(Clock::now());
         committed_since_ = 0;
     }

@@ -1,4 +1,4 @@
-// An inbox's connection to its queue, which is reopened after failures.
+// An inbox's connection to its queue, which is reopened after failures. A sender process holds it.
 //
 // A broker takes back a message that stays unacknowledged for too long, and a quorum queue deletes it after a number
 // of such deliveries. So the inbox's own waiting must not cause redeliveries: it stops consuming, and stores the
@@ -9,7 +9,7 @@
 #include "relay/broker/broker_hosts.hpp"
 #include "log/read/standby_gate.hpp"
 #include "relay/lane/lane_display.hpp"
-#include "transport/amqp/amqp_consumer.hpp"
+#include "transport/remote/remote_consumer.hpp"
 #include "worker/wait_set.hpp"
 
 namespace outbox::inbox {
@@ -18,7 +18,7 @@ class Subscription {
   public:
     using Time = transport::Clock::time_point;
 
-    Subscription(relay::RelayBroker broker, transport::AmqpConsumer::Options options, relay::LaneDisplay &display);
+    Subscription(relay::RelayBroker broker, std::string queue, std::uint16_t prefetch, relay::LaneDisplay &display);
     ~Subscription();
     Subscription(const Subscription &) = delete;
     Subscription &operator=(const Subscription &) = delete;
@@ -57,6 +57,7 @@ class Subscription {
     void wait(Time deadline);
 
   private:
+    relay::Retry retry_after(const transport::Error &error);
     void guarded(const std::function<void()> &action);
     void report_earlier_consumers(std::optional<std::uint32_t> count);
     void receive();
@@ -64,12 +65,12 @@ class Subscription {
     void disconnect();
 
     relay::BrokerHosts hosts_;
-    transport::AmqpConsumer::Options options_;
+    std::string queue_;
+    std::uint16_t prefetch_;
     relay::LaneDisplay &display_;
     relay::Backoff backoff_;
     Time connect_at_{};
-    Time heartbeat_at_{};
-    std::optional<transport::AmqpConsumer> consumer_;
+    std::optional<transport::remote::RemoteConsumer> consumer_;
     std::optional<relay::WaitSet> wait_set_;
     std::vector<transport::Incoming> received_;
     bool buffer_full_ = false;

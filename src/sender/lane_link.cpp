@@ -49,7 +49,8 @@ bool LaneLink::poll(const Interest &interest)
     std::array<pollfd, 2> wanted{{{channel_.socket(), poll_events(channel_.unwritten() > 0), 0},
                                   {interest.socket, poll_events(interest.wants_write), 0}}};
     const auto now = Clock::now();
-    const auto time_left = std::clamp(interest.deadline, now, now + heartbeat_interval) - now;
+    const auto deadline = interest.ends_when_written && unwritten() == 0 ? now : interest.deadline;
+    const auto time_left = std::clamp(deadline, now, now + heartbeat_interval) - now;
     ::poll(wanted.data(), wanted.size(),
            static_cast<int>(std::chrono::ceil<std::chrono::milliseconds>(time_left).count()));
     // After a hang-up, the frames that are still in the socket must not be delivered.

@@ -34,10 +34,12 @@ class LaneLink {
         int socket = -1;
         bool wants_write = false;
         Clock::time_point deadline = Clock::time_point::max();
+        bool ends_when_written = false; // it has more to write then
     };
     // Writes what is pending, or a heartbeat if one is due, and waits until there may be work. Returns whether the
     // module's socket is ready.
     bool wait(const Interest &interest);
+    std::size_t unwritten() const { return channel_.unwritten(); }
     void flush() { channel_.write(); }
     // For a client library that is busy for long, but still makes progress.
     void beat() noexcept;

@@ -1,4 +1,5 @@
-// outbox_relay_sender MODULE: runs a module's client library on behalf of the lane that has started it.
+// outbox_relay_sender MODULE: runs a module's client library on behalf of the lane that has started it. For an inbox,
+// whose AMQP client is built in, the argument is "inbox".
 //
 // When a process that is attached to shared memory dies, PostgreSQL ends every session. This process is not attached,
 // so its crash is only a lost connection. It runs as the server's user, so it is no barrier against an exploit.

@@ -22,9 +22,12 @@ bool has_same_version(LaneLink &lane)
     return version == protocol_version;
 }
 
-[[noreturn]] void serve_module(LaneLink &lane, void *entry)
+void serve_open_frame(LaneLink &lane, const LoadModule &load_module)
 {
     const Frame open = lane.await_frame();
+    if (open.type == FrameType::open_consumer)
+        return serve_consumer(lane, open);
+    void *entry = load_module();
     if (open.type == FrameType::open_http)
         serve_http(lane, open, reinterpret_cast<transport::HttpClient::Factory>(entry));
     require_valid(open.type == FrameType::open_publisher);
@@ -39,6 +42,7 @@ Failure failure_of(const std::exception &error)
     } else if (const auto *lost = dynamic_cast<const transport::Error *>(&error)) {
         failure.cause = Failure::Cause::connection;
         failure.kind = lost->kind();
+        failure.reply_code = lost->reply_code();
     } else if (const auto *invalid = dynamic_cast<const relay::OptionError *>(&error)) {
         failure.cause = Failure::Cause::option;
         failure.hint = clipped(invalid->hint());
@@ -53,7 +57,7 @@ void serve(int socket, const LoadModule &load_module)
     LaneLink lane(socket);
     try {
         if (has_same_version(lane))
-            serve_module(lane, load_module());
+            serve_open_frame(lane, load_module);
     } catch (const LaneGone &) {
         return;
     } catch (const std::exception &error) {

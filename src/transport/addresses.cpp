@@ -127,14 +127,6 @@ Addresses resolve(const Endpoint &endpoint, Clock::time_point deadline)
     return Addresses(list);
 }
 
-std::string numeric(const addrinfo &address)
-{
-    std::array<char, NI_MAXHOST> text{};
-    if (getnameinfo(address.ai_addr, address.ai_addrlen, text.data(), text.size(), nullptr, 0, NI_NUMERICHOST) != 0)
-        throw Error(Error::Kind::unreachable, "could not write the address of a broker's host as a number");
-    return text.data();
-}
-
 Clock::time_point share_of(const addrinfo &address, Clock::time_point deadline)
 {
     int left = 0;
@@ -154,8 +146,6 @@ void tune_socket(int fd)
     set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
     set_option(fd, SOL_SOCKET, SO_KEEPALIVE, 1);
     set_option(fd, SOL_SOCKET, SO_SNDBUF, wanted_send_buffer);
-    // A system-wide net.ipv4.tcp_notsent_lowat would stop sends earlier than SendRoom reckons with.
-    set_option(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, INT_MAX);
 }
 
 } // namespace outbox::transport

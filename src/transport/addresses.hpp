@@ -31,9 +31,6 @@ class BoundResolver {
 // Keeps the deadline with musl too. Throws Error::Kind::unreachable.
 Addresses resolve(const Endpoint &endpoint, std::chrono::steady_clock::time_point deadline);
 
-// The address as a number: no look-up takes it apart differently.
-std::string numeric(const addrinfo &address);
-
 // When to give up this address, so that one that swallows packets does not hide those that follow it in the list.
 std::chrono::steady_clock::time_point share_of(const addrinfo &address, std::chrono::steady_clock::time_point deadline);
 

@@ -2,8 +2,8 @@
 
 #include "base/descriptor.hpp"
 #include "transport/addresses.hpp"
-#include "transport/error.hpp"
 #include "transport/tcp_connect.hpp"
+#include "transport/waiting_socket.hpp"
 
 #include <system_error>
 
@@ -13,11 +13,6 @@
 
 namespace outbox::transport {
 namespace {
-
-[[noreturn]] void throw_lost(const std::string &reason)
-{
-    throw Error(Error::Kind::hung_up, "connection to the broker lost: " + reason);
-}
 
 class PlainStream : public ByteStream {
   public:
@@ -35,18 +30,25 @@ class PlainStream : public ByteStream {
 
     void wait(bool for_write, Deadline deadline) const final
     {
-        pollfd wanted{socket(), static_cast<short>(for_write ? POLLIN | POLLOUT : POLLIN), 0};
-        if (Deadline::clock::now() >= deadline || poll(&wanted, 1, static_cast<int>(time_left(deadline).count())) == 0)
+        if (!is_ready(for_write, deadline))
             throw Error(Error::Kind::unreachable, "the broker did not answer within connect_timeout");
+    }
+
+  protected:
+    bool is_ready(bool for_write, Deadline deadline) const
+    {
+        pollfd wanted{socket(), static_cast<short>(for_write ? POLLIN | POLLOUT : POLLIN), 0};
+        return Deadline::clock::now() < deadline &&
+               poll(&wanted, 1, static_cast<int>(time_left(deadline).count())) != 0;
     }
 
   private:
     static std::size_t checked(ssize_t result)
     {
         if (result == 0)
-            throw_lost("the broker closed it");
+            throw ConnectionEnded("the broker closed it");
         if (result < 0 && errno != EAGAIN && errno != EINTR)
-            throw_lost(std::generic_category().message(errno));
+            throw ConnectionEnded(std::generic_category().message(errno));
         return static_cast<std::size_t>(std::max<ssize_t>(result, 0));
     }
 
@@ -68,8 +70,9 @@ class TlsStream final : public PlainStream {
         SSL_set_mode(ssl_.get(), SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
         if (!is_address(endpoint.host))
             SSL_set_tlsext_host_name(ssl_.get(), endpoint.host.c_str());
-        while (checked(SSL_connect(ssl_.get())) == 0)
-            wait(SSL_want_write(ssl_.get()), deadline);
+        if (const std::string problem = shake_hands(deadline); !problem.empty())
+            throw Error(Error::Kind::unreachable, "could not connect to broker " + endpoint.host + " port " +
+                                                      std::to_string(endpoint.port) + " by TLS: " + problem);
         hint_ = client_certificate_hint(tls);
     }
 
@@ -86,18 +89,36 @@ class TlsStream final : public PlainStream {
     }
 
   private:
+    bool must_wait(int result) const
+    {
+        const int error = SSL_get_error(ssl_.get(), result);
+        return error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE;
+    }
+
+    // Returns what went wrong; empty: nothing.
+    std::string shake_hands(Deadline deadline)
+    {
+        const WaitingSocket waiting(socket());
+        int result = 0;
+        while ((result = SSL_connect(ssl_.get())) != 1 && must_wait(result))
+            if (!is_ready(SSL_want_write(ssl_.get()), deadline))
+                return "no answer in time";
+        if (result == 1)
+            return "";
+        const std::string problem = tls_problem();
+        const long verdict = SSL_get_verify_result(ssl_.get());
+        if (verdict != X509_V_OK && SSL_get_verify_mode(ssl_.get()) != SSL_VERIFY_NONE)
+            return std::string("its certificate was not accepted: ") + X509_verify_cert_error_string(verdict);
+        return "TLS handshake failed: " + problem;
+    }
+
     std::size_t checked(int result) const
     {
         if (result > 0)
             return static_cast<std::size_t>(result);
-        if (const int error = SSL_get_error(ssl_.get(), result);
-            error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE)
+        if (must_wait(result))
             return 0;
-        std::string problem = "TLS: " + tls_problem();
-        if (const long verdict = SSL_get_verify_result(ssl_.get());
-            verdict != X509_V_OK && SSL_get_verify_mode(ssl_.get()) != SSL_VERIFY_NONE)
-            problem.append(": ").append(X509_verify_cert_error_string(verdict));
-        throw_lost(problem + hint_);
+        throw ConnectionEnded("TLS: " + tls_problem() + hint_);
     }
 
     std::unique_ptr<SSL, decltype(&SSL_free)> ssl_{nullptr, SSL_free};

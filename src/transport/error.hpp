@@ -15,6 +15,7 @@ class Error : public std::runtime_error {
         closed,      // the broker closed the channel or connection (missing exchange, access, precondition)
         unfit,       // it closed the channel over a message: it takes it from nobody, or not from this user
         leased,      // somebody else holds the target's lease
+        lingering,   // the broker may not have noticed yet that an inbox's previous connection is broken
         lost,        // the connection broke, or heartbeats stopped
         hung_up,     // in a module: the broker closed or reset a working connection, without saying why
     };

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from pika import spec
-from pika.frame import Method, decode_frame
+from pika.frame import Heartbeat, Method, decode_frame
 
 from harness.confirms import Confirms
 
@@ -52,6 +52,8 @@ class Connection:
             while not self.closed.is_set():
                 if self.frozen or not select.select([source], [], [], 0.1)[0] or self.frozen:      # also if frozen meanwhile
                     time.sleep(0.02 if self.frozen else 0)
+                    if self.frozen and direction == TO_BROKER and self._proxy.fakes_heartbeats:
+                        sink.sendall(Heartbeat().marshal())
                     continue
                 data = source.recv(self._proxy.chunk)
                 if not data:
@@ -106,6 +108,7 @@ class Proxy:
     def __init__(self, target_port, address="127.0.0.1", port=0):
         self.target = ("127.0.0.1", target_port)
         self.connections = []
+        self.fakes_heartbeats = False       # so that the broker keeps a frozen connection
         self.confirmed = set()  # message ids
         self.plan = deque()     # cuts to be made: each connection takes one, and takes it off once it is made
         self.pause = 0.0        # seconds before each chunk of `chunk` bytes

@@ -43,7 +43,7 @@ TEST_F(AmqpConnectTest, AnnouncesWhatTheBrokerMustKnow)
         properties = peer.client_properties();
         peer.wait_for_hangup();
     });
-    AmqpPublisher(target(broker)).interrupt();
+    AmqpPublisher(target(broker)).close(0ms);
     ASSERT_EQ(broker.finish(), "");
     const auto entry = [](const std::string &name, const std::string &value) {
         return Writer().short_string(name).u8('S').long_string(value).bytes();

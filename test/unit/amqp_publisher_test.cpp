@@ -471,20 +471,6 @@ TEST_F(AmqpPublisherTest, AnAnswerToAHalfSentMessageEndsTheConnection)
     }
 }
 
-TEST_F(AmqpPublisherTest, InterruptEndsTheConnectionAtOnce)
-{
-    FakeBroker broker([](Peer &peer) {
-        peer.handshake();
-        peer.wait_for_hangup();
-    });
-    AmqpPublisher publisher(target(broker));
-    publisher.interrupt();
-    const auto error = drive_until_error(publisher);
-    ASSERT_TRUE(error);
-    EXPECT_EQ(error->kind(), Error::Kind::lost);
-    publisher.interrupt();
-}
-
 TEST_F(AmqpPublisherTest, CloseSaysGoodbye)
 {
     FakeBroker broker([](Peer &peer) {

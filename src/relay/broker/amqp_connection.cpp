@@ -58,14 +58,12 @@ bool AmqpConnection::fails_by_route(const std::string &route) const
 void AmqpConnection::publish(const transport::Message &message, transport::Token token)
 {
     suspects_.blame.published(message, token, client_.in_flight() == 0);
-    const SendWatch::Guard guard;
     client_.publish(message, token);
 }
 
 void AmqpConnection::advance(const Sink &sink)
 {
     try {
-        const SendWatch::Guard guard;
         client_.advance([&](const AmqpOutcome &answer) {
             const Outcome outcome = interpret(answer);
             suspects_.blame.answered(outcome);
@@ -82,7 +80,6 @@ void AmqpConnection::advance(const Sink &sink)
 
 void AmqpConnection::close(std::chrono::milliseconds limit) noexcept
 {
-    const SendWatch::Guard guard;
     client_.close(limit);
 }
 

@@ -3,7 +3,6 @@
 #pragma once
 
 #include "relay/broker/blame.hpp"
-#include "relay/broker/send_watch.hpp"
 #include "relay/flow/depth_gate.hpp"
 #include "transport/amqp/amqp_publisher.hpp"
 
@@ -47,7 +46,6 @@ class AmqpConnection final : public transport::Publisher {
     void update_status();
 
     transport::AmqpPublisher client_;
-    SendWatch watch_{client_};
     std::string exchange_;
     Limits limits_;
     DepthGate gate_{limits_.depths};

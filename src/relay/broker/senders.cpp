@@ -54,14 +54,24 @@ std::vector<std::string> environment_for(const std::string &module)
     return {"GLIBC_TUNABLES=glibc.malloc.tcache_count=16384:glibc.malloc.tcache_max=248"};
 }
 
+transport::remote::SenderConfig config_with(const std::string &argument, const std::vector<std::string> &environment)
+{
+    end_senders_at_exit();
+    return {.start = std::bind_front(transport::remote::spawn_sender, pg::installed_file("outbox_relay_sender"),
+                                     argument, environment),
+            .memory_limit = sender_memory_limit()};
+}
+
 } // namespace
 
 transport::remote::SenderConfig sender_config(const std::string &module)
 {
-    end_senders_at_exit();
-    return {.start = std::bind_front(transport::remote::spawn_sender, pg::installed_file("outbox_relay_sender"),
-                                     path_of_module(module), environment_for(module)),
-            .memory_limit = sender_memory_limit()};
+    return config_with(path_of_module(module), environment_for(module));
+}
+
+transport::remote::SenderConfig inbox_sender_config()
+{
+    return config_with("inbox", {});
 }
 
 } // namespace outbox::relay

@@ -7,5 +7,6 @@ namespace outbox::relay {
 
 // Throws SenderError if the module is not installed.
 transport::remote::SenderConfig sender_config(const std::string &module);
+transport::remote::SenderConfig inbox_sender_config();
 
 } // namespace outbox::relay

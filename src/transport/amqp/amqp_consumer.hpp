@@ -1,53 +1,24 @@
-// The only consumer of a queue, with manual acknowledgements. Once connected it never waits for the broker. After it
-// has thrown Error it is unusable, and the broker redelivers the unacknowledged messages.
+// The only consumer of a queue, with manual acknowledgements. It runs in a sender (sender/serve_consumer.cpp). Once
+// connected it never waits for the broker. After it has thrown Error it is unusable, and the broker redelivers the
+// unacknowledged messages.
 #pragma once
 
 #include "base/lost_consumers.hpp"
 #include "transport/amqp/amqp_session.hpp"
 #include "transport/amqp/dead_letter_watch.hpp"
+#include "transport/incoming.hpp"
 
 #include <optional>
 #include <span>
 
 namespace outbox::transport {
 
-struct Receipt {
-    std::uint64_t tag = 0;
-    bool rejected = false; // for the queue's dead-letter exchange
-};
-
-// All text is as the producer sent it, in any encoding.
-struct Incoming {
-    std::uint64_t tag = 0;
-    bool redelivered = false;
-    std::string routing_key;
-    std::string message_id;
-    std::string type;
-    std::string content_type;
-    std::string content_encoding;
-    std::uint64_t timestamp = 0;
-    std::vector<std::pair<std::string, std::string>> headers; // those with scalar values
-    std::uint64_t size = 0;
-    std::string body; // only its start if `size` exceeds the target's max_message_size
-
-    bool oversized() const { return body.size() < size; }
-};
-
-// The broker may not have noticed yet that the previous connection is broken.
-struct LostConsumerRemains : Error {
-    using Error::Error;
-};
-
 class AmqpConsumer {
   public:
-    struct Options {
-        std::string queue;
-        std::uint16_t prefetch;
-        std::chrono::seconds longest_silence; // for so long the caller may be unable to exchange heartbeats
-    };
-
-    // Throws Error; of kind `leased` if the queue has another consumer, or may still have a lost one.
-    AmqpConsumer(const Target &target, const Endpoint &endpoint, const Options &options, LostConsumers &lost);
+    // Throws Error; of kind `leased` if the queue has another consumer, and `lingering` if it may still have a lost
+    // one.
+    AmqpConsumer(const Target &target, const Endpoint &endpoint, const std::string &queue, std::uint16_t prefetch,
+                 LostConsumers &lost);
     ~AmqpConsumer();
     AmqpConsumer(const AmqpConsumer &) = delete;
     AmqpConsumer &operator=(const AmqpConsumer &) = delete;
@@ -55,15 +26,11 @@ class AmqpConsumer {
     // The next message, if all of it has arrived. Also exchanges heartbeats.
     std::optional<Incoming> receive();
     // Keeps the connection alive while the caller does not receive.
-    void send_heartbeat();
+    void keep_alive();
     // Settles the oldest messages, in their order.
     void acknowledge(std::span<const Receipt> receipts);
-    // `prefetch` messages are unacknowledged, so no other is on its way.
-    bool window_full() const { return unacknowledged_ >= prefetch_; }
-    // Asks the broker to send no more. Requires window_full(): a quorum queue moves the deliveries that a cancellation
-    // overtakes to its end, whereas closing the channel returns them in order.
+    // Asks the broker to send no more.
     void cancel();
-    bool cancel_sent() const { return cancel_sent_; }
     // The broker has confirmed that.
     bool cancelled() const { return cancelled_; }
     // Since the last delivery, the broker has reported an empty queue, or has sent nothing for a while. Asks it if
@@ -72,11 +39,9 @@ class AmqpConsumer {
     bool has_partial_message() const { return partial_.tag != 0; }
     // Those that the queue had before this one, which are all taken as lost. nullopt: the broker refuses to count them.
     std::optional<std::uint32_t> earlier_consumers() const { return earlier_consumers_; }
-    int socket() const { return amqp_get_sockfd(state()); }
+    FrameStream &stream() const { return *stream_; }
 
   private:
-    amqp_connection_state_t state() const { return connection_.get(); }
-    void require_reply() const;
     std::optional<std::uint32_t> count_consumers();
     void require_sole_use(const std::string &vhost);
     void subscribe();
@@ -84,13 +49,13 @@ class AmqpConsumer {
     void ask_for_counts(bool for_drain);
     void watch_queue();
     void on_method(const amqp_method_t &method);
-    bool completes_message(const amqp_frame_t &frame);
+    bool completes_message(const AmqpFrame &frame);
+    void on_header(std::string_view frame);
 
-    Connection connection_;
+    std::unique_ptr<FrameStream> stream_;
+    FrameStream::Time deadline_; // of the requests that subscribe
     std::string queue_;
     std::string subject_; // for error messages
-    std::size_t prefetch_;
-    std::size_t unacknowledged_ = 0;
     std::size_t max_size_;
     LostConsumers &lost_;
     std::chrono::seconds silence_limit_;
@@ -98,7 +63,7 @@ class AmqpConsumer {
     std::optional<std::uint32_t> earlier_consumers_;
     std::chrono::steady_clock::time_point counts_asked_at_{};
     Incoming partial_;
-    std::uint64_t missing_ = 0; // bytes of its body
+    std::optional<std::uint64_t> missing_; // bytes of its body, once its header has come
     bool cancel_sent_ = false;
     bool cancelled_ = false;
     bool awaits_counts_ = false;

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "transport/message.hpp"
-#include "transport/amqp/rabbitmq_c.hpp"
+#include "transport/amqp/frame_stream.hpp"
 
 #include <cstddef>
 #include <string>
@@ -10,9 +10,6 @@
 #include <vector>
 
 namespace outbox::transport {
-
-// Bytes of a frame around its payload.
-inline constexpr std::size_t frame_overhead = 8;
 
 // Size of the content-header frame, with its overhead.
 std::size_t header_frame_size(const Message &message);

@@ -1,6 +1,6 @@
-// The publisher over librabbitmq's frames: MessageSender sends, this file reads what the broker answers.
+// The publisher over a FrameStream: MessageSender sends, this file reads what the broker answers.
 //
-// Reading asks for frames with no time to wait. librabbitmq sends and checks heartbeats while it is asked for frames,
+// Reading asks for frames with no time to wait. The stream sends and checks heartbeats while it is asked for frames,
 // so advance() must be called at least every second or so, also while nothing is in flight.
 #include "transport/amqp/amqp_publisher.hpp"
 
@@ -9,21 +9,16 @@
 #include "transport/amqp/dead_letter_watch.hpp"
 #include "transport/amqp/in_flight.hpp"
 #include "transport/amqp/message_sender.hpp"
+#include "transport/amqp/properties.hpp"
 #include "transport/amqp/queue_watch.hpp"
 
 #include <algorithm>
-
-#include <sys/socket.h>
-#include <sys/time.h>
 
 namespace outbox::transport {
 namespace {
 
 // Answered messages behind one that is not still cost memory: above this the publisher waits for that one.
 constexpr std::size_t max_span = 262144;
-
-// librabbitmq keeps what it has decoded until it is told that nobody looks at it any more.
-constexpr int frames_between_releases = 64;
 
 // basic.return is followed by the content that comes back with it.
 struct Returning {
@@ -49,19 +44,18 @@ struct AmqpPublisher::Impl {
 
     Impl(const Target &target, const Endpoint &endpoint)
         : max_message_size(target.max_message_size), session(open_session(target, endpoint)),
-          sender(state(), target.url.tls, target.exchange), queues(target.watched_queues, session.lease_queue),
-          dead_letters(state(), queues_with_dead_letters(target), target.dead_letters,
-                       std::bind_front(&MessageSender::send_method, &sender, DeadLetterWatch::channel))
+          sender(stream(), target.exchange), queues(target.watched_queues, session.lease_queue),
+          dead_letters(stream(), queues_with_dead_letters(target), target.dead_letters)
     {
     }
 
-    amqp_connection_state_t state() const { return session.connection.get(); }
+    FrameStream &stream() const { return *session.stream; }
 
     void read(const Sink &sink);
     void on_method(const amqp_method_t &method, const Sink &sink);
     void on_return(const amqp_basic_return_t &method);
-    void on_returned_header(const amqp_frame_t &frame);
-    void on_returned_body(const amqp_frame_t &frame);
+    void on_returned_header(const AmqpFrame &frame);
+    void on_returned_body(const AmqpFrame &frame);
     void on_answer(std::uint64_t tag, bool multiple, AmqpOutcome::Kind kind, const Sink &sink);
     void on_blocked(const amqp_connection_blocked_t &method);
     void on_unblocked();
@@ -87,31 +81,21 @@ struct AmqpPublisher::Impl {
 
 void AmqpPublisher::Impl::read(const Sink &sink)
 {
-    const timeval no_time{0, 0};
-    for (int frames = 1;; ++frames) {
-        amqp_frame_t frame;
-        const int status = amqp_simple_wait_frame_noblock(state(), &frame, &no_time);
-        if (status == AMQP_STATUS_TIMEOUT)
-            break;
-        if (status != AMQP_STATUS_OK)
-            throw_lost(status);
-        if (dead_letters.take(frame))
+    while (const std::optional<AmqpFrame> frame = stream().next()) {
+        if (dead_letters.take(*frame))
             continue;
-        if (frame.frame_type == AMQP_FRAME_METHOD && frame.channel == QueueWatch::channel)
-            queues.take(frame.payload.method, Clock::now());
-        else if (frame.frame_type == AMQP_FRAME_METHOD)
-            on_method(frame.payload.method, sink);
-        else if (frame.frame_type == AMQP_FRAME_HEADER)
-            on_returned_header(frame);
-        else if (frame.frame_type == AMQP_FRAME_BODY)
-            on_returned_body(frame);
-        if (frames % frames_between_releases == 0)
-            amqp_maybe_release_buffers(state());
-        // Finding that nothing else has arrived takes two system calls. If something has, the socket is still readable.
-        if (in_flight.empty() && !amqp_frames_enqueued(state()) && !amqp_data_in_buffer(state()))
+        if (frame->type == AMQP_FRAME_METHOD && frame->channel == QueueWatch::channel)
+            queues.take(frame->method, Clock::now());
+        else if (frame->type == AMQP_FRAME_METHOD)
+            on_method(frame->method, sink);
+        else if (frame->type == AMQP_FRAME_HEADER)
+            on_returned_header(*frame);
+        else
+            on_returned_body(*frame);
+        // Finding that nothing else has arrived takes a system call. If something has, the socket is still readable.
+        if (in_flight.empty() && !stream().has_input())
             break;
     }
-    amqp_maybe_release_buffers(state());
 }
 
 void AmqpPublisher::Impl::on_method(const amqp_method_t &method, const Sink &sink)
@@ -154,25 +138,22 @@ void AmqpPublisher::Impl::on_return(const amqp_basic_return_t &method)
     returning.routing_key = as_view(method.routing_key);
 }
 
-void AmqpPublisher::Impl::on_returned_header(const amqp_frame_t &frame)
+void AmqpPublisher::Impl::on_returned_header(const AmqpFrame &frame)
 {
     if (returning.next != Returning::Next::header)
         throw Error(Error::Kind::lost, "broker sent a content header that was not expected");
-    const auto &properties = *static_cast<const amqp_basic_properties_t *>(frame.payload.properties.decoded);
-    const bool has_id = (properties._flags & AMQP_BASIC_MESSAGE_ID_FLAG) != 0;
-    InFlight::Entry *entry =
-        in_flight.match_return(has_id ? as_view(properties.message_id) : std::string_view(), returning.routing_key);
+    InFlight::Entry *entry = in_flight.match_return(properties_of(frame.payload).message_id, returning.routing_key);
     // Passing over it could take an unroutable message for a confirmed one; reconnecting loses nothing.
     if (entry == nullptr)
         throw Error(Error::Kind::lost, "broker returned a message that is not in flight");
     entry->returned = std::make_unique<InFlight::Return>(InFlight::Return{returning.code, std::move(returning.text)});
-    returning.body_left = frame.payload.properties.body_size;
+    returning.body_left = body_size_of(frame.payload);
     returning.next = returning.body_left > 0 ? Returning::Next::body : Returning::Next::nothing;
 }
 
-void AmqpPublisher::Impl::on_returned_body(const amqp_frame_t &frame)
+void AmqpPublisher::Impl::on_returned_body(const AmqpFrame &frame)
 {
-    const std::size_t size = frame.payload.body_fragment.len;
+    const std::size_t size = frame.payload.size();
     if (returning.next != Returning::Next::body || size > returning.body_left)
         throw Error(Error::Kind::lost, "broker sent a body frame that was not expected");
     returning.body_left -= size;
@@ -230,8 +211,8 @@ void AmqpPublisher::Impl::on_channel_close(const amqp_channel_close_t &method, c
             sink({forbidden ? AmqpOutcome::Kind::returned : AmqpOutcome::Kind::unfit, entry.token, method.reply_code,
                   std::string(as_view(method.reply_text)), entry.message});
         });
-    amqp_channel_close_ok_t answer{};
-    static_cast<void>(amqp_send_method(state(), publish_channel, AMQP_CHANNEL_CLOSE_OK_METHOD, &answer));
+    stream().add_method(publish_channel, AMQP_CHANNEL_CLOSE_OK_METHOD, amqp_channel_close_ok_t{});
+    stream().flush();
     throw Error(unfit ? Error::Kind::unfit : Error::Kind::closed, "broker closed the channel: " + text,
                 method.reply_code);
 }
@@ -239,8 +220,8 @@ void AmqpPublisher::Impl::on_channel_close(const amqp_channel_close_t &method, c
 void AmqpPublisher::Impl::on_connection_close(const amqp_connection_close_t &method) const
 {
     const std::string text = broker_text(method.reply_code, method.reply_text);
-    amqp_connection_close_ok_t answer{};
-    static_cast<void>(amqp_send_method(state(), 0, AMQP_CONNECTION_CLOSE_OK_METHOD, &answer));
+    stream().add_method(0, AMQP_CONNECTION_CLOSE_OK_METHOD, amqp_connection_close_ok_t{});
+    stream().flush();
     // Publishing does not need that channel, but without it the lane would not notice that it has lost its lease.
     if (method.reply_code == AMQP_NOT_ALLOWED && queues.is_opening())
         throw Error(Error::Kind::closed,
@@ -260,7 +241,7 @@ AmqpPublisher::~AmqpPublisher() = default;
 
 int AmqpPublisher::socket() const
 {
-    return amqp_get_sockfd(impl_->state());
+    return impl_->stream().socket();
 }
 
 Lease AmqpPublisher::lease() const
@@ -275,7 +256,7 @@ bool AmqpPublisher::exchange_unchecked() const
 
 std::string AmqpPublisher::unfit_reason(const Message &message) const
 {
-    return unfit_for(message, impl_->sender.frame_max(), impl_->max_message_size);
+    return unfit_for(message, impl_->stream().tuning().frame_max, impl_->max_message_size);
 }
 
 bool AmqpPublisher::ready()
@@ -295,7 +276,7 @@ void AmqpPublisher::advance(const std::function<void(const AmqpOutcome &)> &sink
     impl_->sender.send_on();
     if (!impl_->is_blocked) {
         const auto now = Clock::now();
-        impl_->queues.ask(impl_->sender, now);
+        impl_->queues.ask(impl_->stream(), now);
         impl_->dead_letters.ask(now);
     }
     flush();
@@ -303,12 +284,12 @@ void AmqpPublisher::advance(const std::function<void(const AmqpOutcome &)> &sink
 
 void AmqpPublisher::flush()
 {
-    impl_->sender.flush();
+    impl_->stream().flush();
 }
 
 bool AmqpPublisher::wants_write() const
 {
-    return impl_->sender.wants_write();
+    return impl_->sender.half_sent() || impl_->stream().wants_write();
 }
 
 bool AmqpPublisher::blocked() const
@@ -340,21 +321,8 @@ const std::vector<QueueDepth> &AmqpPublisher::queue_depths() const
 
 void AmqpPublisher::close(std::chrono::milliseconds limit) noexcept
 {
-    flush();
-    using std::chrono::microseconds;
-    const auto wait = std::max(microseconds(1000), std::chrono::duration_cast<microseconds>(limit));
-    const timeval timeout{wait.count() / 1000000, wait.count() % 1000000};
     // The connection, not the channel: that is allowed in the middle of a message, too.
-    if (amqp_set_rpc_timeout(impl_->state(), &timeout) == AMQP_STATUS_OK)
-        static_cast<void>(amqp_connection_close(impl_->state(), AMQP_REPLY_SUCCESS));
-}
-
-void AmqpPublisher::interrupt() const noexcept
-{
-    // Asked anew each time: librabbitmq closes the socket of a dead connection, and the number may then be another's.
-    const int fd = amqp_get_sockfd(impl_->state());
-    if (fd >= 0)
-        ::shutdown(fd, SHUT_RDWR);
+    impl_->stream().close(0, limit);
 }
 
 } // namespace outbox::transport

@@ -1,4 +1,4 @@
-// One AMQP 0-9-1 connection with one channel in confirm mode (librabbitmq). Nothing in here waits for the
+// One AMQP 0-9-1 connection with one channel in confirm mode. Nothing in here waits for the
 // broker once it is connected: reading takes what has arrived, sending stops where the socket's buffer is full.
 //
 // Life: constructed = connected; any Error thrown = the connection is useless, destroy the publisher.
@@ -72,10 +72,6 @@ class AmqpPublisher {
 
     // Says goodbye to the broker; waits at most `limit`. Never throws.
     void close(std::chrono::milliseconds limit) noexcept;
-
-    // Breaks a send that hangs: shuts the socket down, so that the send fails with Error::Kind::lost.
-    // Async-signal-safe.
-    void interrupt() const noexcept;
 
   private:
     struct Impl;

@@ -15,11 +15,10 @@ constexpr std::size_t longest_queue_name = 255;
 
 } // namespace
 
-DeadLetterWatch::DeadLetterWatch(amqp_connection_state_t connection, const std::set<std::string> &queues,
-                                 DeadLetterQueues *known, Send send)
-    : send_(std::move(send)), known_(known)
+DeadLetterWatch::DeadLetterWatch(FrameStream &stream, const std::set<std::string> &queues, DeadLetterQueues *known)
+    : stream_(stream), known_(known)
 {
-    const int channel_max = amqp_get_channel_max(connection);
+    const int channel_max = stream.tuning().channel_max;
     if (known == nullptr || (channel_max != 0 && channel_max < channel))
         return;
     // Only the delay of a channel limit is this long. It also holds for the queues that have found no room.
@@ -52,9 +51,9 @@ void DeadLetterWatch::share_and_choose_next()
 
 void DeadLetterWatch::ask(Time now)
 {
-    const auto advance = [&](Step next, amqp_method_number_t id, auto fields, std::size_t text = 0) {
-        if (send_(id, &fields, text))
-            step_ = next;
+    const auto advance = [&](Step next, amqp_method_number_t id, auto fields) {
+        stream_.add_method(channel, id, fields);
+        step_ = next;
     };
     if (step_ == Step::refused)
         advance(Step::closed, AMQP_CHANNEL_CLOSE_OK_METHOD, amqp_channel_close_ok_t{});
@@ -63,18 +62,17 @@ void DeadLetterWatch::ask(Time now)
     if (step_ == Step::open) {
         auto &[name, state] = watched_[current_];
         state.ask_at = now + std::max(dead_letter_interval, time_per_queue * std::ssize(watched_));
-        advance(Step::asked, AMQP_QUEUE_DECLARE_METHOD, amqp_queue_declare_t{.queue = as_bytes(name), .passive = 1},
-                name.size());
+        advance(Step::asked, AMQP_QUEUE_DECLARE_METHOD, amqp_queue_declare_t{.queue = as_bytes(name), .passive = 1});
     }
     if (step_ == Step::closed && !watched_.empty() && now >= watched_[current_].state.ask_at)
         advance(Step::opening, AMQP_CHANNEL_OPEN_METHOD, amqp_channel_open_t{});
 }
 
-bool DeadLetterWatch::take(const amqp_frame_t &frame)
+bool DeadLetterWatch::take(const AmqpFrame &frame)
 {
-    if (step_ == Step::closed || frame.frame_type != AMQP_FRAME_METHOD)
+    if (step_ == Step::closed || frame.type != AMQP_FRAME_METHOD)
         return false;
-    const amqp_method_t &method = frame.payload.method;
+    const amqp_method_t &method = frame.method;
     const Time now = std::chrono::steady_clock::now();
     if (frame.channel == channel) {
         take_answer(method, now);

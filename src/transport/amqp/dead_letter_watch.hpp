@@ -6,9 +6,8 @@
 #pragma once
 
 #include "base/dead_letter_queues.hpp"
-#include "transport/amqp/rabbitmq_c.hpp"
+#include "transport/amqp/frame_stream.hpp"
 
-#include <functional>
 #include <set>
 #include <vector>
 
@@ -17,18 +16,15 @@ namespace outbox::transport {
 class DeadLetterWatch {
   public:
     using Time = std::chrono::steady_clock::time_point;
-    // Sends a method on `channel`, whose strings have `text` bytes. False: the socket does not take it now.
-    using Send = std::function<bool(amqp_method_number_t id, void *fields, std::size_t text)>;
     static constexpr amqp_channel_t channel = 3;
 
     // Without `known`, it does nothing. That has room for only a few queues, and gets those with messages first.
-    DeadLetterWatch(amqp_connection_state_t connection, const std::set<std::string> &queues, DeadLetterQueues *known,
-                    Send send);
+    DeadLetterWatch(FrameStream &stream, const std::set<std::string> &queues, DeadLetterQueues *known);
 
     // Sends what is due.
     void ask(Time now);
     // Must see every frame. True: the frame concerns nobody else.
-    bool take(const amqp_frame_t &frame);
+    bool take(const AmqpFrame &frame);
 
   private:
     enum class Step : std::uint8_t { closed, opening, open, asked, answered, refused, closing };
@@ -40,7 +36,7 @@ class DeadLetterWatch {
     void take_answer(const amqp_method_t &method, Time now);
     void share_and_choose_next();
 
-    Send send_;
+    FrameStream &stream_;
     DeadLetterQueues *known_;
     std::vector<Watched> watched_;
     std::size_t current_ = 0;

@@ -1,8 +1,8 @@
 #include "transport/amqp/declarations.hpp"
 
+#include "transport/addresses.hpp"
 #include "transport/amqp/amqp_content.hpp"
 #include "transport/amqp/amqp_session.hpp"
-#include "transport/waiting_socket.hpp"
 
 #include <functional>
 
@@ -13,10 +13,7 @@ using Clock = std::chrono::steady_clock;
 
 class Declaring {
   public:
-    Declaring(amqp_connection_state_t connection, Clock::time_point deadline)
-        : connection_(connection), deadline_(deadline)
-    {
-    }
+    Declaring(FrameStream &stream, Clock::time_point deadline) : stream_(stream), deadline_(deadline) {}
 
     // The main queue can get messages as soon as it exists, so it can never be deleted again. It is therefore created
     // last, when the arguments of the existing queues and the permissions to bind it have been checked.
@@ -53,36 +50,23 @@ class Declaring {
     try {
         if (exchanges_.empty())
             return;
-        reopen_channel();
+        reopen_channel(stream_, deadline_);
         if (finds([&] { declare_queue(main, true); }))
             return;
         for (const std::string &queue : created_)
-            call("", amqp_queue_delete, as_bytes(queue), 0, 0);
+            call("", AMQP_QUEUE_DELETE_METHOD, amqp_queue_delete_t{.queue = as_bytes(queue)});
         for (const std::string &exchange : exchanges_)
-            call("", amqp_exchange_delete, as_bytes(exchange), 1 /* if it has no bindings */);
+            call("", AMQP_EXCHANGE_DELETE_METHOD,
+                 amqp_exchange_delete_t{.exchange = as_bytes(exchange), .if_unused = 1});
     } catch (const Error &) {
         return; // the first refusal is the one to report
     }
 
   private:
     // `purpose` names the request if the broker refuses it.
-    void call(const std::string &purpose, auto method, auto... arguments)
+    void call(const std::string &purpose, amqp_method_number_t id, auto fields)
     {
-        limit_rpc(connection_, deadline_);
-        method(connection_, publish_channel, arguments...);
-        const amqp_rpc_reply_t reply = amqp_get_rpc_reply(connection_);
-        if (reply.reply_type == AMQP_RESPONSE_SERVER_EXCEPTION)
-            throw_refused(purpose, reply.reply);
-        if (reply.reply_type != AMQP_RESPONSE_NORMAL)
-            throw_lost(reply.library_error);
-    }
-
-    // A refusal has closed it.
-    void reopen_channel()
-    {
-        amqp_channel_close_ok_t closed{};
-        amqp_send_method(connection_, publish_channel, AMQP_CHANNEL_CLOSE_OK_METHOD, &closed);
-        call("a channel", amqp_channel_open);
+        request(stream_, id, fields, deadline_, purpose);
     }
 
     // Whether the broker has found the queue that the request is about.
@@ -93,31 +77,36 @@ class Declaring {
     } catch (const Refused &refused) {
         if (refused.reply_code() != AMQP_NOT_FOUND)
             throw;
-        reopen_channel();
+        reopen_channel(stream_, deadline_);
         return false;
     }
 
     void declare_exchange(const ExchangeDeclaration &exchange)
     {
-        call("to declare exchange \"" + exchange.name + "\"", amqp_exchange_declare, as_bytes(exchange.name),
-             as_bytes(exchange.type), 0, 1 /* durable */, 0, 0, amqp_empty_table);
+        call("to declare exchange \"" + exchange.name + "\"", AMQP_EXCHANGE_DECLARE_METHOD,
+             amqp_exchange_declare_t{
+                 .exchange = as_bytes(exchange.name), .type = as_bytes(exchange.type), .durable = 1});
     }
 
     void declare_queue(const QueueDeclaration &queue, bool is_passive = false)
     {
         std::vector<amqp_table_entry_t> entries;
         append_fields(queue.arguments, entries);
-        call("to declare queue \"" + queue.name + "\"", amqp_queue_declare, as_bytes(queue.name), is_passive ? 1 : 0,
-             1 /* durable */, 0, 0, amqp_table_t{static_cast<int>(entries.size()), entries.data()});
+        call("to declare queue \"" + queue.name + "\"", AMQP_QUEUE_DECLARE_METHOD,
+             amqp_queue_declare_t{.queue = as_bytes(queue.name),
+                                  .passive = is_passive ? 1 : 0,
+                                  .durable = 1,
+                                  .arguments = {static_cast<int>(entries.size()), entries.data()}});
     }
 
     void bind(const QueueDeclaration &queue, const std::string &key)
     {
-        call("to bind queue \"" + queue.name + "\" to exchange \"" + queue.exchange + "\"", amqp_queue_bind,
-             as_bytes(queue.name), as_bytes(queue.exchange), as_bytes(key), amqp_empty_table);
+        call("to bind queue \"" + queue.name + "\" to exchange \"" + queue.exchange + "\"", AMQP_QUEUE_BIND_METHOD,
+             amqp_queue_bind_t{
+                 .queue = as_bytes(queue.name), .exchange = as_bytes(queue.exchange), .routing_key = as_bytes(key)});
     }
 
-    amqp_connection_state_t connection_;
+    FrameStream &stream_;
     Clock::time_point deadline_;
     std::vector<std::string> exchanges_; // declared, but maybe not created
     std::vector<std::string> created_;
@@ -129,16 +118,14 @@ void declare(const Target &target, const Endpoint &endpoint, const Declarations 
 {
     const Clock::time_point deadline = Clock::now() + target.connect_timeout;
     const OpenSession session = open_session(target, endpoint);
-    const WaitingSocket waiting(amqp_get_sockfd(session.connection.get()));
-    Declaring declaring(session.connection.get(), deadline);
+    Declaring declaring(*session.stream, deadline);
     try {
         declaring.declare(declarations);
     } catch (const Refused &) {
         declaring.undo(declarations.queues.back());
         throw;
     }
-    limit_rpc(session.connection.get(), deadline);
-    static_cast<void>(amqp_connection_close(session.connection.get(), AMQP_REPLY_SUCCESS));
+    session.stream->close(0, time_left(deadline));
 }
 
 } // namespace outbox::transport

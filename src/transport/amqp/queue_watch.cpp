@@ -17,32 +17,29 @@ QueueWatch::QueueWatch(const std::vector<std::string> &queues, std::string lease
         depths_.push_back({.queue = queue, .messages = {}, .problem = {}});
 }
 
-void QueueWatch::ask(MessageSender &sender, Clock::time_point now)
+void QueueWatch::ask(FrameStream &stream, Clock::time_point now)
 {
     if (depths_.empty() && lease_.empty())
         return;
-    if (channel_ == Channel::refused) {
-        amqp_channel_close_ok_t closed{};
-        if (sender.send_method(channel, AMQP_CHANNEL_CLOSE_OK_METHOD, &closed))
-            channel_ = Channel::closed;
-    }
-    if (channel_ == Channel::closed) {
-        amqp_channel_open_t open{};
-        if (sender.send_method(channel, AMQP_CHANNEL_OPEN_METHOD, &open))
-            channel_ = Channel::opening;
+    if (channel_ == Channel::refused)
+        stream.add_method(channel, AMQP_CHANNEL_CLOSE_OK_METHOD, amqp_channel_close_ok_t{});
+    if (channel_ == Channel::refused || channel_ == Channel::closed) {
+        stream.add_method(channel, AMQP_CHANNEL_OPEN_METHOD, amqp_channel_open_t{});
+        channel_ = Channel::opening;
     }
     if (channel_ == Channel::open && now >= round_at_) {
-        amqp_queue_declare_t declare{};
         const std::string &queue = at_lease() ? lease_ : depths_[next_].queue;
-        declare.queue = as_bytes(queue);
-        declare.passive = 1;
-        if (sender.send_method(channel, AMQP_QUEUE_DECLARE_METHOD, &declare, queue.size()))
-            channel_ = Channel::asked;
+        stream.add_method(channel, AMQP_QUEUE_DECLARE_METHOD,
+                          amqp_queue_declare_t{.queue = as_bytes(queue), .passive = 1});
+        channel_ = Channel::asked;
     }
 }
 
 void QueueWatch::take(const amqp_method_t &method, Clock::time_point now)
 {
+    // Without a question, there may be no queue that an answer is about.
+    if (channel_ != Channel::opening && channel_ != Channel::asked)
+        throw BadFrame("an answer that was not expected");
     switch (method.id) {
     case AMQP_CHANNEL_OPEN_OK_METHOD:
         channel_ = Channel::open;

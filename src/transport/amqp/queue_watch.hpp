@@ -4,7 +4,7 @@
 // the broker close that channel, and not the one that publishes. Nothing in here waits for an answer.
 #pragma once
 
-#include "transport/amqp/message_sender.hpp"
+#include "transport/amqp/frame_stream.hpp"
 #include "transport/queue_depth.hpp"
 #include "transport/amqp/rabbitmq_c.hpp"
 
@@ -24,7 +24,7 @@ class QueueWatch {
     QueueWatch(const std::vector<std::string> &queues, std::string lease);
 
     // Sends the next question, if one is due. Each queue's turn comes once a second.
-    void ask(MessageSender &sender, Clock::time_point now);
+    void ask(FrameStream &stream, Clock::time_point now);
     // What came on the channel. Throws Error, also if the lease is lost.
     void take(const amqp_method_t &method, Clock::time_point now);
 

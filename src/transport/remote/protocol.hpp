@@ -13,12 +13,13 @@ namespace outbox::transport::remote {
 
 // A package upgrade replaces the program under a running server, so change this number with any frame or layout.
 // The frame header and `hello` must never change.
-inline constexpr std::uint32_t protocol_version = 4;
+inline constexpr std::uint32_t protocol_version = 5;
 
 inline constexpr int lane_descriptor = 3; // the socket, in the sender
 inline constexpr std::chrono::seconds heartbeat_interval{1};
 
-// Of a sender's frames. The sender cuts their texts to max_text_size, apart from a response body that is needed.
+// Of a sender's frames, except for an inbox's. The sender cuts their texts to max_text_size, apart from a response body
+// that is needed.
 inline constexpr std::size_t max_reply_size = 8192 + max_bulk_response;
 inline constexpr std::size_t max_text_size = 2000;
 
@@ -36,6 +37,12 @@ enum class FrameType : std::uint8_t {
     body,                // BodyId, text. The requests of one event share it, until forget_body
     forget_body,         // BodyId
     request,             // Token, BodyId, HttpRequest
+    open_consumer,       // ConsumerTarget, ConsumerState
+    start,               // Deliveries may follow
+    acknowledge,         // a list of Receipt
+    cancel,              //
+    drain,               // From now on, the state says whether the queue is drained
+    close,               // The sender answers with its last state, and exits
 
     // From the sender.
     opened,            // whether the protocol has runs
@@ -47,6 +54,8 @@ enum class FrameType : std::uint8_t {
     warning,           // message, hint
     wants_credentials, //
     response,          // HttpResponse
+    delivery,          // Incoming
+    consumer_state,    // ConsumerState
 };
 
 using BodyId = std::uint64_t;
@@ -69,6 +78,7 @@ struct Failure {
     Error::Kind kind = Error::Kind::lost;
     std::string message;
     std::string hint{};
+    std::uint16_t reply_code = 0;
 };
 
 // The structured bindings stop compiling when a structure gets a member that its layout does not know.
@@ -171,8 +181,8 @@ template <>
 struct Layout<Failure> {
     static auto of(auto &failure)
     {
-        auto &[cause, kind, message, hint] = failure;
-        return std::tie(cause, kind, message, hint);
+        auto &[cause, kind, message, hint, reply_code] = failure;
+        return std::tie(cause, kind, message, hint, reply_code);
     }
 };
 

@@ -15,29 +15,32 @@ constexpr auto longest_pause_watched = 2 * heartbeat_interval;
 } // namespace
 
 SenderLink::SenderLink(const SenderConfig &config, Clock::duration time_to_open)
-    : process_(config.start()), memory_limit_(config.memory_limit), patience_(config.patience),
-      silent_from_(time_to_open)
+    : process_(config.start()), channel_(process_->socket(), config.max_frame_size), memory_limit_(config.memory_limit),
+      patience_(config.patience), silent_from_(time_to_open)
 {
     channel_.put(FrameType::hello, protocol_version);
 }
 
 // It reads once, so that a sender which never stops talking cannot keep the lane from its other work.
-void SenderLink::advance(const Take &take)
+bool SenderLink::advance(const Take &take)
 {
     if (error_)
         std::rethrow_exception(error_);
     const auto now = Clock::now();
     time_watched_ += std::min<Clock::duration>(now - std::exchange(checked_at_, now), longest_pause_watched);
+    Channel::Input input = Channel::Input::none;
     try {
         channel_.write();
         take_frames(take); // those that an exception from `take` has left
-        if (channel_.read() == Channel::Input::closed)
+        input = channel_.read();
+        if (input == Channel::Input::closed)
             report_end();
         take_frames(take);
     } catch (const InvalidFrame &) {
         give_up("sent an invalid reply");
     }
     check_health();
+    return input == Channel::Input::some;
 }
 
 void SenderLink::take_frames(const Take &take)
@@ -100,13 +103,13 @@ void SenderLink::raise(const Failure &failure)
         fail("failed: " + failure.message, failure.hint, SenderError::Cause::fault);
     require_valid(failure.cause == Failure::Cause::connection && failure.kind >= Error::Kind::unreachable &&
                   failure.kind <= Error::Kind::hung_up);
-    end_with(std::make_exception_ptr(Error(failure.kind, failure.message)));
+    end_with(std::make_exception_ptr(Error(failure.kind, failure.message, failure.reply_code)));
 }
 
 void SenderLink::give_up(const std::string &what, SenderError::Cause cause)
 {
     fail(what,
-         "A new one sends the unconfirmed events again. If this recurs, look for process " +
+         "A new one takes over the unconfirmed events. If this recurs, look for process " +
              std::to_string(process_->pid()) + " in the kernel's log, and update the client library.",
          cause);
 }

@@ -18,6 +18,7 @@ struct SenderConfig {
     std::int64_t memory_limit = 0;
     // How long it may be silent. A client library can block for some seconds, such as when it closes connections.
     Clock::duration patience = std::chrono::seconds(10);
+    std::size_t max_frame_size = max_reply_size;
 };
 
 class SenderLink {
@@ -30,8 +31,8 @@ class SenderLink {
 
     // Does pending I/O, and passes on the frames that are not about the sender itself. Call it when the socket is
     // ready, and about once a second. Throws SenderError, or the sender's own Error or OptionError, and from then on
-    // throws the same again.
-    void advance(const Take &take);
+    // throws the same again. Returns whether it has read anything.
+    bool advance(const Take &take);
     // `what` continues "the sender process".
     [[noreturn]] void give_up(const std::string &what, SenderError::Cause cause = SenderError::Cause::fault);
 
@@ -54,7 +55,7 @@ class SenderLink {
     [[noreturn]] void end_with(const std::exception_ptr &error);
 
     std::unique_ptr<SenderProcess> process_;
-    Channel channel_{process_->socket(), max_reply_size};
+    Channel channel_;
     std::int64_t memory_limit_;
     Clock::duration patience_;
     bool is_greeted_ = false;

@@ -4,6 +4,7 @@
 
 #include "base/text_writer.hpp"
 
+#include <array>
 #include <chrono>
 #include <cstdint>
 #include <cstring>
@@ -77,6 +78,8 @@ class Encoder {
         put(duration.count());
     }
 
+    void put(std::chrono::steady_clock::time_point time) { put(time.time_since_epoch()); }
+
     template <typename Value>
     void put(const std::optional<Value> &value)
     {
@@ -140,6 +143,20 @@ class Decoder {
     void get(std::chrono::duration<Count, Period> &duration)
     {
         duration = std::chrono::duration<Count, Period>(next<Count>());
+    }
+
+    // That clock is the same in all processes.
+    void get(std::chrono::steady_clock::time_point &time)
+    {
+        time = std::chrono::steady_clock::time_point(next<std::chrono::steady_clock::duration>());
+    }
+
+    template <typename Item, std::size_t count>
+    void get(std::array<Item, count> &items)
+    {
+        require_valid(next<Length>() == count);
+        for (Item &item : items)
+            get(item);
     }
 
     template <typename Value>

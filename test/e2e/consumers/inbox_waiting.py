@@ -163,11 +163,12 @@ def proxy(stage):
 
 @pytest.mark.long
 def test_later_workers_also_discount_a_lost_consumer(stage, pg, proxy):
-    """The connection has no heartbeats, so the broker keeps its consumer, like one on a node that is down."""
+    """The broker keeps the lost connection's consumer, like one on a node that is down."""
     def is_consuming():
         return channel.queue_declare(QUEUE, passive=True).method.consumer_count == 2
 
-    with stage.broker.connect() as connection, broker_settings(stage.broker, heartbeat=1):
+    proxy.fakes_heartbeats = True
+    with stage.broker.connect() as connection:
         channel = connection.channel()
         create_inbox(pg, QUEUE)
         wait_inbox(pg, "state = 'idle'")
