@@ -6,6 +6,7 @@ from pathlib import Path
 from statistics import median
 
 from backlog import disconnect, fresh_queues, prepare, queue_of, write
+from harness import processes
 from harness.broker import Broker
 from harness.memory import PeakMemory
 from harness.postgres import Postgres
@@ -24,7 +25,7 @@ SCHEMA = """
 CONSUME = "WITH new AS (INSERT INTO seen VALUES (%s) ON CONFLICT DO NOTHING RETURNING 1) SELECT on_event(%s) FROM new"
 LOOP = "DO 'DECLARE e jsonb; BEGIN FOR e IN TABLE envelopes LOOP PERFORM on_event(e); END LOOP; END'"
 
-Result = tuple[float, int]      # seconds, and peak memory of the worker in bytes
+Result = tuple[float, int, float]       # seconds, peak memory, and the CPU seconds of a worker and its sender
 
 
 def fill_queue(pg: Postgres, events: int) -> None:
@@ -46,7 +47,8 @@ def time_worker(pg: Postgres, start: str, name: str, done: str) -> Result:
     found = wait_until(lambda: pg.execute("SELECT pid FROM pg_stat_activity WHERE application_name = %s", (name,)))
     memory = PeakMemory(found[0][0])
     ended = wait_until(lambda: pg.execute(done), 600, interval=0.2)[0][0]
-    return (ended - began).total_seconds(), memory.finish()
+    cpu = sum(map(processes.cpu_seconds, [found[0][0], *processes.senders(found[0][0])]))
+    return (ended - began).total_seconds(), memory.finish(), cpu
 
 
 def python_consumer(pg: Postgres, broker: Broker, events: int) -> Result:
@@ -58,7 +60,7 @@ def python_consumer(pg: Postgres, broker: Broker, events: int) -> Result:
         for _, (method, properties, body) in zip(range(events), channel.consume(QUEUE)):
             session.execute(CONSUME, (properties.message_id, body.decode()))
             channel.basic_ack(method.delivery_tag)
-        return time.monotonic() - began, 0
+        return time.monotonic() - began, 0, 0
 
 
 def inbox(pg: Postgres, broker: Broker, events: int) -> Result:
@@ -106,14 +108,14 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
     pg.execute(SCHEMA)
     pg.set(fsync="on")
     print(f"Handling {EVENTS:,} events with fsync on, medians of {rounds} alternating rounds\n")
-    print("| Consumer | Events/s | Baseline | Events/s | Ratio | Memory | At 10 times the backlog |")
-    print("|---|---:|---|---:|---:|---:|---:|")
+    print("| Consumer | Events/s | Baseline | Events/s | Ratio | CPU time per event | Memory | At 10 times the backlog |")
+    print("|---|---:|---|---:|---:|---:|---:|---:|")
     for name, ours, other, baseline in (("Inbox", inbox, "pika and psycopg", python_consumer),
                                         ("Handler relay", handler_relay, "SQL loop", sql_loop)):
         results = [(*measure(ours, EVENTS), measure(baseline, EVENTS)[0]) for _ in range(rounds)]
-        seconds, memory, reference = (median(column) for column in zip(*results))
+        seconds, memory, cpu, reference = (median(column) for column in zip(*results))
         print(f"| {name} | {EVENTS / seconds:,.0f} | {other} | {EVENTS / reference:,.0f} | {reference / seconds:.2f} |"
-              f" {memory / 2**20:.0f} MB | {measure(ours, 10 * EVENTS)[1] / 2**20:.0f} MB |", flush=True)
+              f" {cpu / EVENTS * 1e6:.0f} µs | {memory / 2**20:.0f} MB | {measure(ours, 10 * EVENTS)[1] / 2**20:.0f} MB |", flush=True)
     pg.set(fsync="off")
     disconnect(pg)
     pg.execute("""SELECT outbox.alter_relay('default', '{"event_types": null}'); DROP TABLE bench_event, audit, seen""")

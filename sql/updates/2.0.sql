@@ -18,7 +18,7 @@ EXCEPTION WHEN dependent_objects_still_exist THEN
 END
 $$;
 
-DROP FUNCTION IF EXISTS outbox.check_webhook;
+DROP FUNCTION IF EXISTS outbox.check_webhook, outbox.decode_message, outbox.message_text, outbox.inflate;
 
 -- Earlier releases repaired PEM that was indented, quoted or joined, each time that they read it. Now OpenSSL gets the stored
 -- text, and needs each marker on a line of its own. Text stays as it is if each block, outside of comments, has the usual form.

@@ -1,11 +1,16 @@
 #include "inbox/decoder.hpp"
 
 #include "base/json_text.hpp"
+#include "inbox/formats.hpp"
+#include "inbox/message_text.hpp"
 #include "log/causation.hpp"
+#include "pg/attempt.hpp"
 #include "pg/encoding.hpp"
+#include "pg/text_view.hpp"
 #include "relay/store/parked_table.hpp"
 
 extern "C" {
+#include "mb/pg_wchar.h"
 #include "utils/builtins.h"
 }
 
@@ -25,67 +30,124 @@ std::optional<std::string_view> in_utf8(const pg::Value &value)
     return value ? std::optional(pg::call([&] { return pg::to_utf8(*value); })) : std::nullopt;
 }
 
-// Bytes that are not text in this database become hexadecimal, so that distinct IDs stay distinct.
-std::string storable(const std::string &bytes)
+bool is_ascii(const std::string &bytes)
 {
-    if (std::ranges::all_of(bytes, [](unsigned char byte) { return byte > 0 && byte < 0x80; }))
-        return bytes;
-    const pg::Value text = relay::in_database(bytes.substr(0, bytes.find('\0')));
-    return in_utf8(text) == bytes ? *text : bytea_literal(bytes);
+    return std::ranges::all_of(bytes, [](unsigned char byte) { return byte > 0 && byte < 0x80; });
 }
 
-} // namespace
+// Bytes that are not text in this database become hexadecimal, so that distinct IDs stay distinct.
+void make_storable(std::string &bytes)
+{
+    if (is_ascii(bytes))
+        return;
+    const pg::Value text = relay::in_database(bytes.substr(0, bytes.find('\0')));
+    bytes = in_utf8(text) == bytes ? *text : bytea_literal(bytes);
+}
+
+// Calls visit(name, text) for the properties that are text.
+void for_each_text(auto &message, const auto &visit)
+{
+    visit("routing_key", message.routing_key);
+    visit("message_id", message.message_id);
+    visit("type", message.type);
+    visit("content_type", message.content_type);
+    visit("content_encoding", message.content_encoding);
+}
+
+transport::Incoming with_storable_text(transport::Incoming message)
+{
+    for_each_text(message, [](std::string_view, std::string &text) { make_storable(text); });
+    for (auto &[name, value] : message.headers) {
+        make_storable(name);
+        make_storable(value);
+    }
+    return message;
+}
 
 RawMessage raw_message(const transport::Incoming &message)
 {
     std::string json = "{\"size\":" + std::to_string(message.size);
     if (message.timestamp != 0)
         json += ",\"timestamp\":" + std::to_string(message.timestamp);
-    relay::append_json_member(json, "routing_key", storable(message.routing_key));
-    for (const auto &[name, value] :
-         {std::pair("message_id", &message.message_id), std::pair("type", &message.type),
-          std::pair("content_type", &message.content_type), std::pair("content_encoding", &message.content_encoding)})
-        if (!value->empty())
-            relay::append_json_member(json, name, storable(*value));
-    json += ",\"headers\":{";
-    for (const auto &[name, value] : message.headers) {
-        relay::append_json_string(json.append(json.back() == '{' ? "" : ","), storable(name));
-        relay::append_json_string(json.append(":"), storable(value));
-    }
-    return {bytea_literal(message.body), json + "}}"};
+    for_each_text(message, [&](std::string_view name, const std::string &text) {
+        if (!text.empty() || name == "routing_key")
+            relay::append_json_member(json, name, text);
+    });
+    json.append(",\"headers\":").append(headers_json(message)).append("}");
+    return {bytea_literal(message.body), json};
 }
 
-std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options)
+InboxItem item_of(DecodedEvent &decoded, const InboxOptions &options)
 {
-    using pg::Value;
-    static pg::Query<Value, Value, Value, Value, Value, Value, KeyHash, std::optional<int>, Value, Value> select(R"sql(
-        SELECT message_id, event, event ->> 'event_type', event ->> 'entity_type', ordering_key, event ->> 'initiator_type', key_hash, depth, error,
-               event ->> 'workspace_id'
-          FROM outbox.decode_message($1::bytea, $2::jsonb || jsonb_build_object('id_header', $5, 'include_headers', $6),
-                                     string_to_array(nullif($3, ''), '.'), string_to_array(nullif($4, ''), '.')))sql");
-    std::vector<InboxItem> items;
-    for (auto &[id, envelope, event_type, entity_type, ordering_key, initiator_type, key_hash, depth, error, tenant] :
-         select({message.body, message.properties, relay::in_database(options.id_path),
-                 relay::in_database(options.key_path), relay::in_database(options.id_header),
-                 options.include_headers})) {
-        if (const auto problem = in_utf8(error))
-            return {{.kind = InboxItem::Kind::invalid,
-                     .failure = relay::HandlerFailure{.error = std::string(*problem), .permanent = true},
-                     .raw = std::move(message)}};
-        const log::EventView event{.event_type = in_utf8(event_type).value_or(""),
-                                   .entity_type = in_utf8(entity_type),
-                                   .ordering_key = in_utf8(ordering_key),
-                                   .initiator_type = in_utf8(initiator_type).value_or("")};
-        if (const relay::OrderingKey key = relay::ordering_key_of(event); key && !key_hash)
-            key_hash = static_cast<std::int64_t>(*key);
-        items.push_back(!options.shared.filter.passes(event)
-                            ? InboxItem{.kind = InboxItem::Kind::filtered}
-                            : InboxItem{.id = std::move(id).value(),
-                                        .key_hash = key_hash,
-                                        .envelope = std::move(envelope).value(),
-                                        .depth = std::clamp(depth.value_or(0), 0, log::max_depth),
-                                        .origin = Origin::of(tenant.value_or(""), event.event_type)});
+    const log::EventView event{.event_type = in_utf8(decoded.event_type).value_or(""),
+                               .entity_type = in_utf8(decoded.entity_type),
+                               .ordering_key = in_utf8(decoded.ordering_key),
+                               .initiator_type = in_utf8(decoded.initiator_type).value_or("")};
+    if (!options.shared.filter.passes(event))
+        return {.kind = InboxItem::Kind::filtered};
+    if (const relay::OrderingKey key = relay::ordering_key_of(event); key && !decoded.key_hash)
+        decoded.key_hash = static_cast<std::int64_t>(*key);
+    return {.id = std::move(decoded.id),
+            .key_hash = decoded.key_hash,
+            .envelope = std::move(decoded.envelope),
+            .depth = std::clamp(decoded.depth, 0, log::max_depth),
+            .origin = Origin::of(decoded.workspace_id.value_or(""), event.event_type)};
+}
+
+// A body that could not be parsed may be in a form that a header or a property names.
+InboxItem dead_letter_of(const transport::Incoming &message, const char *error, bool is_parsed)
+{
+    constexpr int longest_error = 500;
+    std::string problem(error, pg_mbcharcliplen(error, static_cast<int>(strlen(error)), longest_error));
+    const std::string encoding = header_of(message, "compression").value_or(message.content_encoding);
+    if (!is_parsed && !encoding.empty())
+        problem += " (encoded as " + encoding + ")";
+    return {.kind = InboxItem::Kind::invalid,
+            .failure = relay::HandlerFailure{.error = std::string(*in_utf8(problem)), .permanent = true},
+            .raw = raw_message(message)};
+}
+
+} // namespace
+
+transport::Incoming restored(const RawMessage &stored)
+{
+    transport::Incoming message;
+    for (const auto &[name, text] : pg::select<std::string, std::string>(
+             "SELECT key, value FROM jsonb_each_text($1::jsonb - 'headers')", {stored.properties})) {
+        for_each_text(message, [&, &name = name, &text = text](std::string_view known, std::string &member) {
+            if (known == name)
+                member = pg::utf8(text);
+        });
+        if (name == "size" || name == "timestamp")
+            (name == "size" ? message.size : message.timestamp) = std::stoull(text);
     }
+    for (const auto &[name, text] : pg::select<std::string, std::string>(
+             "SELECT key, value FROM jsonb_each_text($1::jsonb -> 'headers')", {stored.properties}))
+        message.headers.emplace_back(pg::utf8(name), pg::utf8(text));
+    message.body = pg::call([&] {
+        return pg::view_of(DatumGetByteaPP(DirectFunctionCall1(byteain, CStringGetDatum(stored.body.c_str()))));
+    });
+    return message;
+}
+
+std::vector<InboxItem> decode(const transport::Incoming &received, const InboxOptions &options)
+{
+    const transport::Incoming message = with_storable_text(received);
+    std::vector<DecodedEvent> events;
+    bool is_parsed = false;
+    const auto read = [&] {
+        if (message.lacks_properties)
+            refuse_message("the message's AMQP properties are invalid, or larger than 1 MB");
+        const ParsedBody body(text_of_body(message));
+        is_parsed = true;
+        events = events_of(message, body, options);
+    };
+    if (const ErrorData *error = pg::call([&] { return pg::attempt([&] { pg::entry(read); }); }))
+        return {dead_letter_of(message, error->message, is_parsed)};
+    std::vector<InboxItem> items;
+    items.reserve(events.size());
+    for (DecodedEvent &event : events)
+        items.push_back(item_of(event, options));
     return items;
 }
 

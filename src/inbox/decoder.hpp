@@ -1,4 +1,4 @@
-// Turns a received message into events. The formats are defined by the SQL function outbox.decode_message(). C++
+// Turns a received message into events. formats.hpp knows the formats. C++
 // regime, inside a transaction.
 #pragma once
 
@@ -6,7 +6,7 @@
 #include "relay/handler/runner.hpp"
 #include "inbox/inbox_options.hpp"
 #include "pg/typed_query.hpp"
-#include "transport/amqp/amqp_consumer.hpp"
+#include "transport/incoming.hpp"
 
 namespace outbox::inbox {
 
@@ -32,9 +32,10 @@ struct InboxItem {
     std::optional<transport::Receipt> receipt;    // on the last item of a message
 };
 
-RawMessage raw_message(const transport::Incoming &message);
+// The message of a dead letter, for another attempt.
+transport::Incoming restored(const RawMessage &stored);
 
 // Returns at least one item.
-std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options);
+std::vector<InboxItem> decode(const transport::Incoming &message, const InboxOptions &options);
 
 } // namespace outbox::inbox

@@ -3,10 +3,12 @@
 import gzip
 import json
 
+import pika
 import psycopg
 import pytest
 
 from harness import processes
+from harness.handlers import wait_inbox
 
 from fuzzing import expected, mutate
 
@@ -22,21 +24,26 @@ SCHEMA = {"$id": "http://a/b", "$defs": {"n": {"$anchor": "n", "pattern": r"^\s[
           "oneOf": [{"required": ["a"]}, {"prefixItems": [True], "contains": {}}], "unevaluatedProperties": False}
 
 
-def test_any_message_becomes_events_or_a_dead_letter(server, fuzzing, note):
+def test_any_message_becomes_events_or_a_dead_letter(server, broker, fuzzing, note):
     rng, count = fuzzing.rng, 0
-    with server.connect() as session:
+    server.set(outbox_relay__amqp_url=broker.url())
+    server.execute("CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS ''")
+    with broker.connect() as connection:
+        channel = connection.channel()
+        channel.queue_declare("fuzzed", durable=True)
+        server.execute("""SELECT outbox.create_inbox('in', '{"queue": "fuzzed", "handler": "handle", "id_path": "order.id"}')""")
         while fuzzing.goes_on():
             body = json.dumps(rng.choice(BODIES))
             body = bytearray(rng.choice((bytes, gzip.compress))(rng.choice((body, mutate(rng, body))).encode()))
             if body and rng.random() < 0.3:
                 body[rng.randrange(len(body))] = rng.randrange(256)
-            headers = {name: mutate(rng, value) for name, value in HEADERS.items() if rng.random() < 0.3}
-            properties = json.dumps({"size": len(body), "routing_key": "k", "message_id": "m", "headers": headers})
-            fuzzing.say((body, properties))
-            rows = session.execute("SELECT message_id, error FROM outbox.decode_message(%s, %s, %s, NULL)",
-                                   (bytes(body), properties, rng.choice((None, ["order", "id"])))).fetchall()
-            assert rows and all(message_id or error for message_id, error in rows), fuzzing.last
+            headers = {name: mutate(rng, value)[:10_000] for name, value in HEADERS.items() if rng.random() < 0.3}
+            fuzzing.say((body, headers))
+            channel.basic_publish("", "fuzzed", bytes(body), pika.BasicProperties(message_id=str(count), headers=headers))
             count += 1
+            if count % 100 == 0:
+                wait_inbox(server, f"received = {count}")
+        channel.queue_delete("fuzzed")
     note(f"seed {fuzzing.seed}: {count} messages")
 
 

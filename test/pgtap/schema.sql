@@ -33,7 +33,7 @@ SELECT functions_are('outbox', ARRAY(SELECT proname FROM pg_proc WHERE obj_descr
     'skip_replicated_row', 'start_keeper', 'state_of', 'stats',
     'trace', 'track', 'track_schema', 'turn_due',
     'unsettled', 'unsettled_in', 'untrack', 'verify',
-    'alter_inbox', 'create_inbox', 'decode_message', 'drop_inbox', 'guard_handler_role', 'inbox_stats',
+    'alter_inbox', 'create_inbox', 'drop_inbox', 'guard_handler_role', 'inbox_stats',
     'inbox_worker_stats', 'lock_inbox',
     'alter_webhook', 'create_webhook', 'drop_webhook', 'lock_webhook',
     'ping_webhook', 'rotate_webhook_secret', 'start_webhooks', 'webhook_key',
@@ -60,7 +60,7 @@ SELECT functions_are('outbox', ARRAY(SELECT proname FROM pg_proc WHERE obj_descr
     'inheritance_problems', 'is_hypertable', 'dead_letter_depth', 'queue_problems', 'certificate_problems', 'imminent_expiry',
     'destination_status', 'inbox_status', 'is_stalled', 'lane_outcomes', 'lane_status', 'only_deaths', 'pull_status', 'relay_status', 'unroutable_since', 'webhook_status',
     'is_dormant', 'lost_trigger_problems', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
-    'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']::name[]);
+    'database_problems', 'inbox_problems', 'job_problems', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']::name[]);
 
 SELECT columns_are('outbox', 'event', ARRAY['id', 'xid', 'slice', 'event_id', 'event_type', 'entity_type', 'entity_id',
     'ordering_key', 'payload', 'workspace_id', 'project_id', 'initiator_id', 'initiator_type', 'schema_version',

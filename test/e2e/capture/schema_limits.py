@@ -1,6 +1,5 @@
 """A small schema or payload cannot make validation take much memory, or outlast statement_timeout."""
 
-import gzip
 import json
 import time
 
@@ -53,12 +52,11 @@ def test_nested_subschemas_do_not_multiply_the_memory_of_a_payload(brokerless):
 
 
 @pytest.mark.deadline
-def test_slow_schemas_and_decompression_end_with_statement_timeout(brokerless):
+def test_slow_schemas_end_with_statement_timeout(brokerless):
     many_ids = {"$id": "http://example.com/" + "x/" * 490, "allOf": [{"$id": "a"}] * 17_000}
     with brokerless.connect() as session:
         session.execute("SET statement_timeout = '100ms'")
-        for statement, argument in [(REGISTER, json.dumps(many_ids)), (REGISTER, json.dumps({"pattern": "[" + "[:" * 50_000})),
-                                    ("SELECT length(outbox.inflate(%s, 500000000))", gzip.compress(bytes(10 ** 7)) * 45)]:
+        for statement, argument in [(REGISTER, json.dumps(many_ids)), (REGISTER, json.dumps({"pattern": "[" + "[:" * 50_000}))]:
             began = time.monotonic()
             with pytest.raises((psycopg.errors.QueryCanceled, psycopg.errors.InvalidParameterValue)):
                 session.execute(statement, (argument,))
