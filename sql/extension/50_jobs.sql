@@ -12,29 +12,75 @@ CREATE OR REPLACE FUNCTION outbox.replay(relay text, options jsonb) RETURNS bigi
     AS 'MODULE_PATHNAME', 'outbox_replay';
 COMMENT ON FUNCTION outbox.replay IS 'Starts resending the retained events of a time range. Returns the job_id.';
 
+-- A job can end while its operator decides to cancel it. Its dead letters are then all that is missing, so they must stay.
 CREATE OR REPLACE FUNCTION outbox.cancel_job(job_id bigint) RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    was_running boolean;
 BEGIN
     IF NOT EXISTS (SELECT FROM outbox.job AS j WHERE j.job_id = $1) THEN
         RAISE undefined_object USING MESSAGE = format('job %s does not exist', $1), HINT = 'outbox.jobs lists the jobs.';
     END IF;
     UPDATE outbox.job AS j SET state = 'cancelled', detail = NULL, finished_at = clock_timestamp() WHERE j.job_id = $1 AND state = 'running';
-    was_running := FOUND;
-    UPDATE outbox.job AS j SET dismissed_at = clock_timestamp() WHERE j.job_id = $1 AND state = 'failed';
+    IF NOT FOUND THEN
+        UPDATE outbox.job AS j SET dismissed_at = clock_timestamp() WHERE j.job_id = $1 AND state = 'failed' AND dismissed_at IS NULL;
+        RETURN false;
+    END IF;
     -- Live events of the same keys wait behind these.
     PERFORM outbox.discard_relay_events(name, id, format('job %s was cancelled', $1), NULL)
        FROM outbox.parked JOIN outbox.relay USING (relay_id)
       WHERE $1::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') AND reason <> 'skipped';
-    PERFORM outbox.discard_deliveries(outbox.lock_webhook(w.name), NULL, 'infinity', $1)
-       FROM outbox.webhook AS w JOIN outbox.job AS j USING (webhook_id) WHERE j.job_id = $1;
+    INSERT INTO outbox.webhook_change (webhook_id, retry, cancelled_job)
+    SELECT outbox.lock_webhook(w.name), false, $1 FROM outbox.webhook AS w JOIN outbox.job AS j USING (webhook_id) WHERE j.job_id = $1;
     PERFORM outbox.wake_workers();
-    RETURN was_running;
+    RETURN true;
 END
 $$;
 COMMENT ON FUNCTION outbox.cancel_job IS
-    'Stops a backfill or replay, and discards its parked and dead events. Returns false if it had already finished.';
+    'Stops a running backfill or replay, and discards its parked and dead events. If the job has already ended, it discards '
+    'nothing, dismisses a failure, and returns false.';
+
+-- Only the worker for webhooks may call this, because it has pending deliveries in memory too.
+CREATE OR REPLACE FUNCTION outbox.discard_job_deliveries(webhook_id bigint, job_id bigint) RETURNS SETOF uuid
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan SET jit = off AS $$
+DECLARE
+    job CONSTANT outbox.job := (SELECT j FROM outbox.job AS j WHERE j.job_id = $2);
+    first_id CONSTANT bigint := extract(epoch FROM job.started_at) * 1000000;
+    first_deferred CONSTANT bigint := (SELECT min(lowest_id) FROM outbox.webhook_deferred AS d WHERE d.webhook_id = $1);
+    events uuid[];
+    pending uuid[];
+    deferred_ids bigint[];
+BEGIN
+    WITH gone AS (DELETE FROM outbox.webhook_delivery AS d
+                   WHERE (d.webhook_id = $1 AND dead OR d.webhook_id = $1 AND NOT dead) AND d.job_id = $2 AND NOT skipped
+                  RETURNING message_id, event_id, dead)
+    SELECT coalesce(array_agg(DISTINCT coalesce(event_id, message_id)), '{}'), array_agg(message_id) FILTER (WHERE NOT dead)
+      INTO events, pending FROM gone;
+    -- The UUID of a replayed copy leads to its original, which may well have been delivered.
+    PERFORM outbox.record_undelivered($1, 'discarded', CASE
+        WHEN job.target IS NOT NULL THEN ARRAY(SELECT outbox.event_number(unnest(events)))
+        ELSE ARRAY(SELECT id FROM outbox.event
+                    WHERE id >= first_id AND headers ->> 'outbox-replay' = $2::text
+                      AND coalesce(headers ->> 'outbox-message-id', event_id::text) = ANY (events::text[])
+                    ORDER BY id DESC LIMIT cardinality(events)) END);
+
+    deferred_ids := ARRAY(SELECT id FROM outbox.event
+                           WHERE id >= first_deferred AND id >= first_id
+                             AND $2::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay')
+                             AND id IN (SELECT unnest(ids) FROM outbox.webhook_deferred AS d WHERE d.webhook_id = $1));
+    IF deferred_ids <> '{}' THEN
+        DELETE FROM outbox.webhook_deferred AS d WHERE d.webhook_id = $1 AND ids <@ deferred_ids;
+        UPDATE outbox.webhook_deferred AS d
+           SET (ids, lowest_id) = (SELECT array_agg(id ORDER BY place), min(id) FROM unnest(ids) WITH ORDINALITY AS u (id, place)
+                                    WHERE id <> ALL (deferred_ids))
+         WHERE d.webhook_id = $1 AND ids && deferred_ids;
+        UPDATE outbox.webhook_state AS s SET deferred = greatest(deferred - cardinality(deferred_ids), 0) WHERE s.webhook_id = $1;
+        PERFORM outbox.record_undelivered($1, 'discarded', deferred_ids);
+    END IF;
+    RETURN QUERY SELECT unnest(pending);
+END
+$$;
+COMMENT ON FUNCTION outbox.discard_job_deliveries IS
+    'Internal. Deletes the pending, deferred and dead deliveries of a cancelled job, except skipped ones, and records them for '
+    'traces. Returns the message IDs of the pending ones.';
 
 CREATE OR REPLACE VIEW outbox.jobs AS
     SELECT job_id, CASE WHEN target IS NULL THEN 'replay' ELSE 'backfill' END AS kind, target::regclass, r.name AS relay,

@@ -36,3 +36,6 @@ UPDATE outbox.webhook
    SET options = outbox.with_repaired_pem(options, '{ca}'), auth = outbox.with_repaired_pem(auth, '{certificate, key}')
  WHERE options ? 'ca' OR auth ? 'certificate';
 DROP FUNCTION outbox.with_repaired_pem;
+
+ALTER TABLE outbox.webhook_change ADD cancelled_job bigint;
+DROP FUNCTION IF EXISTS outbox.discard_deliveries;

@@ -26,12 +26,13 @@ COMMENT ON COLUMN outbox.webhook.secret_text IS
 COMMENT ON COLUMN outbox.webhook.auth IS 'The option "auth": OAuth2 client credentials, or a client certificate with its key.';
 
 CREATE TABLE outbox.webhook_change (
-    webhook_id bigint  NOT NULL,
-    retry      boolean NOT NULL,
-    retry_now  boolean,
-    skip       uuid,
-    reason     text,
-    keeps_loss boolean
+    webhook_id    bigint  NOT NULL,
+    retry         boolean NOT NULL,
+    retry_now     boolean,
+    skip          uuid,
+    reason        text,
+    keeps_loss    boolean,
+    cancelled_job bigint
 );
 -- One statement may resume thousands of webhooks, and reads the state of each.
 CREATE INDEX webhook_change_retry ON outbox.webhook_change (webhook_id) WHERE retry;
@@ -42,6 +43,7 @@ COMMENT ON TABLE outbox.webhook_change IS
 COMMENT ON COLUMN outbox.webhook_change.retry_now IS 'Makes its deliveries due, without fresh attempts.';
 COMMENT ON COLUMN outbox.webhook_change.skip IS 'An event whose pending deliveries become dead, with reason as their error.';
 COMMENT ON COLUMN outbox.webhook_change.keeps_loss IS 'The retry does not clear the report of lost events.';
+COMMENT ON COLUMN outbox.webhook_change.cancelled_job IS 'A job whose deliveries are to be discarded.';
 
 -- These two tables are updated in place, and the free space keeps the updates HOT.
 CREATE TABLE outbox.webhook_state (

@@ -220,6 +220,15 @@ std::string due_deliveries()
          WHERE bytes_before < 1000000 ORDER BY id)sql");
 }
 
+void end_failure_without_cause(WebhookId id)
+{
+    pg::change(R"sql(
+        UPDATE outbox.webhook_state SET failing_since = NULL
+         WHERE webhook_id = $1 AND failing_since IS NOT NULL
+           AND NOT EXISTS (SELECT FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead AND first_failed_at IS NOT NULL))sql",
+               {id});
+}
+
 } // namespace
 
 void write_deliveries(Changes &changes)
@@ -336,11 +345,16 @@ std::vector<std::string> skip_deliveries(WebhookId id, const std::string &event_
              WHERE webhook_id = $1 AND NOT dead AND $2::uuid IN (message_id, event_id) RETURNING message_id)sql",
                                                       {id, event_id, reason}))
         messages.push_back(std::move(message_id));
-    pg::change(R"sql(
-        UPDATE outbox.webhook_state SET failing_since = NULL
-         WHERE webhook_id = $1 AND failing_since IS NOT NULL
-           AND NOT EXISTS (SELECT FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead AND first_failed_at IS NOT NULL))sql",
-               {id});
+    end_failure_without_cause(id);
+    return messages;
+}
+
+std::vector<std::string> discard_job_deliveries(WebhookId id, std::int64_t job)
+{
+    std::vector<std::string> messages;
+    for (auto &[message_id] : pg::select<std::string>("SELECT outbox.discard_job_deliveries($1, $2)", {id, job}))
+        messages.push_back(std::move(message_id));
+    end_failure_without_cause(id);
     return messages;
 }
 

@@ -26,6 +26,8 @@ void make_deliveries_due(WebhookId id);
 // Makes the pending deliveries of the event dead, and returns their message IDs. schedule_resent() must follow.
 // The webhook stops failing if no delivery that has failed is left.
 std::vector<std::string> skip_deliveries(WebhookId id, const std::string &event_id, const std::string &reason);
+// Like skip_deliveries(), but deletes all deliveries of a cancelled job.
+std::vector<std::string> discard_job_deliveries(WebhookId id, std::int64_t job);
 
 // Makes every key of the webhook due now, with fresh attempts.
 void retry_deliveries(WebhookId id);

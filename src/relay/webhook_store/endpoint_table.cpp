@@ -183,20 +183,23 @@ struct Request {
     bool clears_loss = false;
     bool retries_now = false;
     std::vector<std::pair<std::string, std::string>> skips; // event IDs with their reasons
+    std::vector<std::int64_t> cancelled_jobs;
 };
 
 std::map<WebhookId, Request> take_requests()
 {
-    static pg::Query<WebhookId, bool, bool, pg::Value, pg::Value, bool> take(R"sql(
-        DELETE FROM outbox.webhook_change RETURNING webhook_id, retry, retry_now IS TRUE, skip, reason, keeps_loss IS TRUE)sql");
+    static pg::Query<WebhookId, bool, bool, pg::Value, pg::Value, bool, std::optional<std::int64_t>> take(R"sql(
+        DELETE FROM outbox.webhook_change RETURNING webhook_id, retry, retry_now IS TRUE, skip, reason, keeps_loss IS TRUE, cancelled_job)sql");
     std::map<WebhookId, Request> requests;
-    for (const auto &[id, retry, retry_now, skip, reason, keeps_loss] : take()) {
+    for (const auto &[id, retry, retry_now, skip, reason, keeps_loss, cancelled_job] : take()) {
         Request &request = requests[id];
         request.resumes |= retry;
         request.clears_loss |= retry && !keeps_loss;
         request.retries_now |= retry_now;
         if (skip)
             request.skips.emplace_back(*skip, reason.value_or(""));
+        if (cancelled_job)
+            request.cancelled_jobs.push_back(*cancelled_job);
     }
     return requests;
 }
@@ -243,6 +246,9 @@ void load_changed_endpoints(Router &router)
     for (const auto &[id, request] : take_requests()) {
         for (const auto &[event_id, reason] : request.skips)
             for (const std::string &message_id : skip_deliveries(id, event_id, reason))
+                router.scheduler().abandon(id, message_id);
+        for (const std::int64_t job : request.cancelled_jobs)
+            for (const std::string &message_id : discard_job_deliveries(id, job))
                 router.scheduler().abandon(id, message_id);
         if (request.retries_now)
             make_deliveries_due(id);

@@ -296,7 +296,7 @@ def test_cancel_job_removes_its_dead_deliveries(make_server, receiver):
     job = jobs.backfill(pg, "t", webhook="a")
     # A delivery dies only while others succeed.
     wait_until(lambda: pg.value("SELECT dead = 4, outbox.emit('accepted', '{}') FROM outbox.webhooks"), 30, interval=0.2)
-    pg.execute("SELECT outbox.cancel_job(%s)", (job,))
+    pg.execute(f"UPDATE outbox.job SET state = 'running'; SELECT outbox.cancel_job({job})")       # as if it had more rows
     wait_webhook(pg, "a", "dead = 1", 20)
     # The last events of the type "accepted" may still be pending.
     wait_until(lambda: pg.execute("SELECT event_type FROM outbox.webhook_delivery") == [("t.created",)])

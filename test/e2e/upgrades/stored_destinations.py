@@ -92,7 +92,7 @@ def test_cancel_job_removes_the_dead_deliveries_of_1_1(old, receiver):
     pg.execute("UPDATE outbox.webhook_delivery SET id = id + 1000 WHERE event_type = 't.snapshot'")
     old.update()
 
-    pg.execute("SELECT outbox.cancel_job(%s)", (job,))
+    pg.execute(f"UPDATE outbox.job SET state = 'running'; SELECT outbox.cancel_job({job})")       # as if it had more rows
     wait_webhook(pg, "a", "dead = 1", 20)
     # The last events of the type "accepted" may still be pending.
     wait_until(lambda: pg.execute("SELECT event_type FROM outbox.webhook_delivery") == [("t.created",)])

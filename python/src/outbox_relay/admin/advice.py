@@ -57,7 +57,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "node differs": "Drain any destination that only the workers have, or its events are lost. Then call "
                         "outbox.distribute_config() on the coordinator. If a shard is named, repair its rule instead.",
         "scheduled events late": "End the transaction that has changed them, or resume the relays, as the detail says.",
-        "job failed": "Fix the cause and start the job again. outbox.cancel_job() dismisses it, and discards its failed events.",
+        "job failed": "Fix the cause and start the job again. If you no longer need it, outbox.cancel_job() dismisses the failure.",
     },
     "tables": {
         "capture failures": "Fix the rule or the data, and call outbox.reconcile() for the table.",
