@@ -85,7 +85,7 @@ CREATE OR REPLACE FUNCTION outbox.trace_relays(event_id uuid, event_number bigin
     AS 'MODULE_PATHNAME', 'outbox_trace_relays';
 COMMENT ON FUNCTION outbox.trace_relays IS 'Internal. Returns outbox.trace() for an event whose id is known.';
 
-CREATE OR REPLACE FUNCTION outbox.trace_destinations(event_id uuid, event_number bigint)
+CREATE OR REPLACE FUNCTION outbox.trace_original(event_id uuid, event_number bigint)
     RETURNS TABLE (kind text, name text, state text, since timestamptz, detail text, attempts integer, next_attempt_at timestamptz, last_error text)
     LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_column
@@ -139,6 +139,77 @@ BEGIN
               JOIN outbox.inbox AS i USING (inbox_id)) AS others
      ORDER BY kind DESC, name;
 END
+$$;
+COMMENT ON FUNCTION outbox.trace_original IS 'Internal. Returns outbox.trace_destinations() without regard to outbox.trace_replays().';
+
+-- A copy that its receiver has given up too has no state. Without fresh IDs, a webhook records that under the id of the original.
+CREATE OR REPLACE FUNCTION outbox.state_of_copy(copy outbox.event, relay_id integer, webhook_id bigint) RETURNS text
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce((SELECT state FROM outbox.parked AS p WHERE (p.relay_id, p.id) = ($2, copy.id)),
+                    (SELECT min(CASE WHEN dead THEN 'dead' ELSE 'parked' END) FROM outbox.webhook_delivery AS d
+                      WHERE d.webhook_id = $3 AND d.id >= copy.id AND message IN (d.message_id, d.event_id)),
+                    (SELECT 'parked' FROM outbox.webhook_deferred AS d
+                      WHERE d.webhook_id = $3 AND lowest_id <= copy.id AND copy.id = ANY (ids) LIMIT 1),
+                    outbox.state_of($2, outbox.lane_of($2, copy.id, copy.event_type, copy.entity_type, copy.entity_id, copy.ordering_key,
+                                                       copy.initiator_type), copy.id, copy.xid))
+      FROM coalesce((copy.headers ->> 'outbox-message-id')::uuid, copy.event_id) AS message
+     WHERE NOT EXISTS (SELECT FROM outbox.undelivered_at(copy.id) WHERE destination_id IN ($2, $3))
+       AND NOT EXISTS (SELECT FROM outbox.undelivered_at(outbox.event_number(message))
+                        WHERE destination_id = $3 AND since > to_timestamp(copy.id / 1000000.0))
+$$;
+COMMENT ON FUNCTION outbox.state_of_copy IS 'Internal. Returns the state of a replayed copy at the relay or webhook of its job.';
+
+-- No index leads from an event to its copies. So the log is read only if a destination has given the event up, and only from the
+-- start of the first replay that may have it. An inbox handles a copy only if that has a fresh ID.
+CREATE OR REPLACE FUNCTION outbox.trace_replays(event_id uuid, event_number bigint)
+    RETURNS TABLE (kind text, name text, given_up_as text, given_up_at timestamptz, job_id bigint, state text)
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+#variable_conflict use_column
+DECLARE
+    first_id CONSTANT bigint := (SELECT extract(epoch FROM min(started_at)) * 1000000 FROM outbox.job
+                                  WHERE CASE WHEN target IS NULL THEN scan_last::bigint >= event_number END);
+BEGIN
+    IF first_id IS NULL THEN
+        RETURN;
+    END IF;
+    RETURN QUERY
+    WITH copies AS MATERIALIZED (
+        SELECT e AS copy, e.id, e.headers ->> 'outbox-message-id' AS fresh_id, job_id, relay_id, webhook_id
+          FROM outbox.event AS e JOIN outbox.job ON job_id::text = e.headers ->> 'outbox-replay'
+         WHERE e.id >= first_id AND e.headers ->> 'outbox-original-id' = event_number::text
+    ), given_up AS MATERIALIZED (
+        SELECT CASE WHEN w.name IS NULL THEN 'relay' ELSE 'webhook' END AS kind, coalesce(w.name, r.name) AS name, u.*
+          FROM outbox.undelivered_at(event_number) AS u
+          LEFT JOIN outbox.relay AS r ON relay_id = destination_id LEFT JOIN outbox.webhook AS w ON webhook_id = destination_id
+        UNION ALL
+        SELECT 'inbox', i.name, inbox_id, 'discarded', discarded_at FROM outbox.inbox_seen JOIN outbox.inbox AS i USING (inbox_id)
+         WHERE message_id IN ($1::text, upper($1::text)) AND discarded_at IS NOT NULL
+    )
+    SELECT g.kind, g.name, g.state, g.since, latest.*
+      FROM given_up AS g, LATERAL (
+           SELECT c.job_id, s.state FROM copies AS c, LATERAL (
+                  SELECT outbox.state_of_copy(copy, relay_id, webhook_id) WHERE coalesce(webhook_id, relay_id) = g.destination_id
+                  UNION ALL
+                  SELECT coalesce((SELECT p.state FROM outbox.inbox_parked AS p WHERE (inbox_id, message_id) = (g.destination_id, fresh_id) LIMIT 1),
+                                  (SELECT 'processed' FROM outbox.inbox_seen
+                                    WHERE (inbox_id, message_id) = (g.destination_id, fresh_id) AND discarded_at IS NULL))
+                   WHERE g.kind = 'inbox') AS s (state)
+            WHERE s.state IS NOT NULL ORDER BY c.id DESC LIMIT 1) AS latest;
+END
+$$;
+COMMENT ON FUNCTION outbox.trace_replays IS
+    'Internal. Returns the state of the latest replayed copy of an event, at each destination that has given the event up.';
+
+CREATE OR REPLACE FUNCTION outbox.trace_destinations(event_id uuid, event_number bigint)
+    RETURNS TABLE (kind text, name text, state text, since timestamptz, detail text, attempts integer, next_attempt_at timestamptz, last_error text)
+    LANGUAGE sql STRICT SET search_path = pg_catalog, pg_temp AS $$
+    SELECT kind, name, coalesce(r.state, t.state), CASE WHEN stands THEN t.since END,
+           nullif(concat_ws('; ', CASE WHEN stands THEN t.detail END,
+                            'it was ' || given_up_as || ' at ' || date_trunc('second', given_up_at) || ', and job ' || job_id || ' has replayed it'), ''),
+           attempts, next_attempt_at, last_error
+      FROM outbox.trace_original($1, $2) WITH ORDINALITY AS t LEFT JOIN outbox.trace_replays($1, $2) AS r USING (kind, name),
+           coalesce(r.state = t.state, true) AS stands
+     ORDER BY t.ordinality
 $$;
 COMMENT ON FUNCTION outbox.trace_destinations IS 'Internal. Returns outbox.trace_event() for an event whose id is known.';
 

@@ -137,7 +137,9 @@ std::string waiting_detail(const std::string &id, const Relay &relay, const pg::
 pg::Value undelivered_detail(const Relay &relay, const std::string &id)
 {
     const auto rows = pg::query(R"sql(
-        SELECT concat('it was ', u.state, ' at webhook "' || w.name || '"')
+        SELECT concat('it was ', u.state, ' at webhook "' || w.name || '"',
+                      (SELECT format('; its replay by job %s is %s', job_id, c.state) FROM outbox.trace_replays(NULL, $2::bigint) AS c
+                        WHERE (c.kind, c.name) = (CASE WHEN w.name IS NULL THEN 'relay' ELSE 'webhook' END, coalesce(w.name, r.name))))
           FROM outbox.relay AS r, outbox.undelivered_at($2::bigint) AS u LEFT JOIN outbox.webhook AS w ON w.webhook_id = u.destination_id
          WHERE r.relay_id = $1::integer AND (u.destination_id = r.relay_id OR outbox.relay_kind(r.options) = 'webhooks' AND w.name IS NOT NULL)
          ORDER BY w.name LIMIT 1)sql",

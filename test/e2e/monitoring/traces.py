@@ -1,9 +1,11 @@
 """outbox.trace_row(), trace_entity() and trace_event(): what has become of events at every destination."""
 
+import re
+
 import psycopg
 import pytest
 
-from harness import handlers, roles
+from harness import handlers, jobs, roles
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
@@ -135,3 +137,52 @@ def test_a_trace_says_when_the_filter_has_changed_since_the_event(pg, receiver):
     sent = pg.value("SELECT outbox.emit('t', '{}')")
     wait_until(lambda: trace(sent) == [("processed", False)] * 2)
     assert trace(missed) == [("processed", True)] * 2
+
+
+@pytest.mark.parametrize("fresh_ids", [False, True])
+def test_a_discarded_event_that_is_replayed_shows_both(pg, receiver, fresh_ids):
+    def trace():
+        return ask(pg, "SELECT state, detail FROM outbox.trace_entity('thing', '1') WHERE name IN ('a', 'audit')")
+
+    pg.execute(handlers.SCHEMA)
+    handlers.create_relay(pg)
+    create_webhook(pg, receiver, "a")
+    each = "FROM outbox.destinations WHERE name IN ('a', 'audit')"
+    pg.execute(f"SELECT outbox.pause_destination(kind, name) {each}")
+    event = pg.value("SELECT outbox.emit('t', '{}', 'thing', '1')::text")
+    wait_webhook(pg, "a", "backlog = 1")
+    pg.execute(f"SELECT outbox.skip_event(kind, name, %s) {each}", (event,))
+    wait_webhook(pg, "a", "dead = 1")
+    pg.execute(f"SELECT outbox.resume_destination(kind, name) {each}")
+    pg.execute("SELECT outbox.emit('later', '{}')")
+    handlers.wait_calls(pg, 1)
+    pg.execute("CALL outbox.drain_destination('relay', 'audit')")
+    pg.execute(f"SELECT outbox.discard_dead(kind, name, %s) {each}", (event,))
+    assert trace() == [("discarded", None)] * 2
+
+    pg.execute(f"SELECT outbox.pause_destination(kind, name) {each}")
+    replays = [jobs.replay(pg, "audit", event_types="t", fresh_ids=fresh_ids),
+               jobs.replay(pg, "outbox.webhooks", webhook="a", event_types="t", fresh_ids=fresh_ids)]
+    wait_until(lambda: [state for state, _ in trace()] == ["unclaimed", "parked"], 10)
+    pg.execute(f"SELECT outbox.resume_destination(kind, name) {each}")
+    wait_until(lambda: [state for state, _ in trace()] == ["processed"] * 2)
+    for job, (_, detail) in zip(replays, trace()):
+        assert re.fullmatch(f"it was discarded at .*, and job {job} has replayed it", detail)
+    assert ask(pg, "SELECT detail FROM outbox.trace(%s) WHERE relay = 'audit'", event) == [
+        (f"it was discarded; its replay by job {replays[0]} is processed",)]
+
+
+def test_an_inbox_shows_the_replay_of_an_event_that_it_has_discarded(stage):
+    def trace():
+        return pg.execute("SELECT state, detail ~ 'discarded' FROM outbox.trace_entity('thing', '1') WHERE kind = 'inbox'")
+
+    pg = stage.pg
+    pg.execute(handlers.SCHEMA)
+    handlers.trap(pg, 1)
+    handlers.create_inbox(pg, stage.queue, max_attempts=1)
+    handlers.emit(pg, 2)
+    handlers.wait_inbox(pg, "dead = 1")
+    pg.execute("SELECT outbox.discard_dead('inbox', 'in', older_than => '0'); DELETE FROM app.trap")
+    assert trace() == [("discarded", None)]
+    jobs.replay(pg, "default", fresh_ids=True)
+    wait_until(lambda: trace() == [("processed", True)], 10)
