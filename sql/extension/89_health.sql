@@ -1,6 +1,28 @@
 
 -- All problems together, and the status that follows from them.
 
+CREATE OR REPLACE FUNCTION outbox.problems_with_kind(max_delay interval)
+    RETURNS TABLE (kind text, severity text, problem text, relay text, lane smallint, detail text)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT 'relay', * FROM outbox.relay_problems(max_delay)
+    UNION ALL SELECT 'relay', * FROM outbox.database_problems()
+    UNION ALL SELECT NULL, * FROM outbox.restore_problems(max_delay)
+    UNION ALL SELECT 'inbox', * FROM outbox.inbox_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.queue_problems()
+    UNION ALL SELECT 'pull', * FROM outbox.pull_problems(max_delay)
+    UNION ALL SELECT NULL, * FROM outbox.webhook_problems(max_delay)
+    UNION ALL SELECT NULL, * FROM outbox.certificate_problems()
+    UNION ALL SELECT NULL, * FROM outbox.job_problems()
+    UNION ALL SELECT NULL, * FROM outbox.schedule_problems(max_delay)
+    UNION ALL SELECT NULL, * FROM outbox.trigger_problems()
+    UNION ALL SELECT NULL, * FROM outbox.inheritance_problems()
+    UNION ALL SELECT 'subscription', * FROM outbox.subscription_problems(max_delay)
+    UNION ALL SELECT NULL, * FROM outbox.worker_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.node_problems(max_delay)
+$$;
+COMMENT ON FUNCTION outbox.problems_with_kind IS
+    'Internal. Returns outbox.problems(), and whether its column relay names a relay, inbox, pull or subscription.';
+
 CREATE OR REPLACE FUNCTION outbox.problems(
     max_delay    interval DEFAULT '5 minutes',
     OUT severity text,
@@ -11,21 +33,7 @@ CREATE OR REPLACE FUNCTION outbox.problems(
 ) RETURNS SETOF record
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
     AS $$
-    SELECT * FROM outbox.relay_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.database_problems()
-    UNION ALL SELECT * FROM outbox.restore_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.inbox_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.queue_problems()
-    UNION ALL SELECT * FROM outbox.pull_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.certificate_problems()
-    UNION ALL SELECT * FROM outbox.job_problems()
-    UNION ALL SELECT * FROM outbox.schedule_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.trigger_problems()
-    UNION ALL SELECT * FROM outbox.inheritance_problems()
-    UNION ALL SELECT * FROM outbox.subscription_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.worker_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.node_problems(max_delay)
+    SELECT severity, problem, relay, lane, detail FROM outbox.problems_with_kind(max_delay)
     $$;
 COMMENT ON FUNCTION outbox.problems IS
     'Returns the current problems, with the severity failing or degraded. docs/how-to/troubleshooting.md has a section for '
@@ -36,7 +44,7 @@ CREATE OR REPLACE FUNCTION outbox.health(
     OUT status  text,
     OUT reasons text[]
 ) RETURNS record
-    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_health';
 COMMENT ON FUNCTION outbox.health IS
     'Returns the status ok, degraded or failing, and the reasons, worst first. Events that have waited longer than max_delay '

@@ -39,3 +39,6 @@ DROP FUNCTION outbox.with_repaired_pem;
 
 ALTER TABLE outbox.webhook_change ADD cancelled_job bigint;
 DROP FUNCTION IF EXISTS outbox.discard_deliveries;
+
+-- Their results have a new column.
+DROP FUNCTION IF EXISTS outbox.queue_problems, outbox.node_problems;

@@ -16,11 +16,10 @@ namespace {
 
 constexpr const char *health_query =
     "SELECT CASE WHEN bool_or(severity = 'failing') THEN 'failing' WHEN count(*) > 0 THEN 'degraded' ELSE 'ok' END,"
-    "       coalesce(array_agg(concat_ws(': ', coalesce(substring(problem FROM '^(inbox |pull |subscription )'), "
-    "'relay ')"
-    "                                    || relay || coalesce('/' || lane, ''), problem, detail)"
+    "       coalesce(array_agg(concat_ws(': ', coalesce(kind || ' ', '') || relay || coalesce('/' || lane, ''), "
+    "problem, detail)"
     "                          ORDER BY severity DESC, relay, lane, problem), '{}')"
-    "  FROM outbox.problems($1::interval)";
+    "  FROM outbox.problems_with_kind($1::interval)";
 
 constexpr const char *not_preloaded =
     "{\"outbox_relay is not in shared_preload_libraries: nothing is relayed, and writes to tracked tables fail\"}";

@@ -14,8 +14,8 @@ DECLARE
         'receive', 'ack_events'];
     monitor_calls CONSTANT name[] := '{
         capture_stats, claim_count, claimed_at, delay_stats, destination_status, drain_destination, events, find_relay,
-        free_disk_space, health, history, inbox_stats, kept_by, lane_of, log_size, metrics, problems, processed_at, pull_stats,
-        queue_stats, rule_of, state_of, stats, trace, unsettled, verify}';
+        free_disk_space, health, history, inbox_stats, kept_by, lane_of, log_size, metrics, problems, problems_with_kind,
+        processed_at, pull_stats, queue_stats, rule_of, state_of, stats, trace, unsettled, verify}';
     monitor_reads CONSTANT name[] := '{destinations, jobs, rules, slices, stat_archive, stat_relay, webhooks}';
     object record;
 BEGIN

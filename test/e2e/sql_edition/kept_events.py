@@ -219,6 +219,7 @@ def test_the_second_server_repeats_the_source_s_capture_problems(source, set_up)
     pg = set_up()
     wait_until(lambda: problems(pg) == {"source capture": "failing"})
     assert pg.value("SELECT detail FROM outbox.problems()") == "capture disabled: table public.t: a capture trigger is missing"
+    assert pg.value("SELECT reasons[1] FROM outbox.health()").startswith("pull ")
     roles.run(source, "ann", "SELECT outbox.track('t')")
     pg.restart()
     wait_until(lambda: problems(pg) == {})
