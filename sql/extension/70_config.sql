@@ -227,7 +227,9 @@ BEGIN
             SELECT 'relays', 'default', done, NULL::text[] FROM outbox.apply_config_to_default(config #> '{relays, default, paused}') AS done
              WHERE done IS NOT NULL;
         END IF;
-        FOR item IN SELECT * FROM outbox.config_differences(config, prune) LOOP
+        -- Creating a destination gives advice on the relay `default`, so that relay must already be as the document wants it.
+        FOR item IN SELECT * FROM outbox.config_differences(config, prune) WITH ORDINALITY
+                     ORDER BY section <> 'schemas' OR new IS NULL, (section, name) <> ('relays', 'default'), ordinality LOOP
             current_entry := concat(item.section, '."' || nullif(left(item.name, 100), '') || '"');
             PERFORM outbox.apply_config_entry(item.section, item.name, item.old, item.new);
         END LOOP;

@@ -157,7 +157,7 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
                               coalesce((SELECT option_value FROM pg_foreign_server, pg_options_to_table(srvoptions)
                                          WHERE srvname = options ->> 'server' AND option_name = 'protocol'), 'amqp'),
                               coalesce(options ->> 'exchange' <> '', NOT options ? 'task'), unroutable)
-                  || CASE WHEN name = 'default' AND EXISTS (SELECT FROM outbox.relay WHERE name <> 'default')
+                  || CASE WHEN name = 'default' AND options = '{}' AND EXISTS (SELECT FROM outbox.relay WHERE name <> 'default')
                           THEN '. If you use only the other destinations, outbox.force_drop_relay(''default'') discards this one''s events'
                           ELSE '' END,
                   '; event ' || ends_client || ' keeps ending its client: repair the client, or call outbox.skip_event()', error)

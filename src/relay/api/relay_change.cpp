@@ -215,8 +215,8 @@ void warn_of_unused_default()
         return warn_of_default_without_queue();
     bool keeps_events = false;
     log::as_owner([&] {
-        keeps_events = !pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ? 'server'"
-                                  " AND NOT outbox.is_dormant(relay_id) AND outbox.relay_kind(options) = 'broker'",
+        keeps_events = !pg::query("SELECT FROM outbox.relay WHERE name = $1 AND options = '{}'"
+                                  " AND NOT outbox.is_dormant(relay_id)",
                                   {default_relay})
                             .empty();
     });

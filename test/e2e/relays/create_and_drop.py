@@ -50,6 +50,17 @@ def test_the_first_webhook_mentions_the_relay_default_once(start_installed, rece
     assert sum('relay "default" also publishes' in notice.message for notice in said) == 1
 
 
+@pytest.mark.parametrize("has_broker", [False, True])
+def test_a_file_that_configures_or_drops_the_relay_default_gets_no_advice_to_drop_it(start_installed, has_broker):
+    url = {"outbox_relay__amqp_url": f"amqp://127.0.0.1:{processes.free_port()}"} if has_broker else {}
+    pg = start_installed(outbox_relay__databases="none", **url)
+    pg.execute("SELECT outbox.alter_relay('default', '{}')")
+    for default, is_advised in ({"default": {}}, True), ({"default": {"exchange": "app"}}, False), ({}, False):
+        config = {"relays": {"audit": {"consumer": "postgres"}, **default}}
+        said = roles.notices(pg, "postgres", "SELECT outbox.apply_config(%s, dry_run => true, prune => true)", (json.dumps(config),))
+        assert any("drop_relay" in (notice.hint or "") for notice in said) == is_advised, default
+
+
 def test_a_drop_says_how_many_events_it_discards(brokerless, receiver):
     pg = brokerless
     pg.execute("""SELECT outbox.create_relay(name, '{"consumer": "postgres", "lanes": 2}') FROM unnest('{a, b}'::text[]) AS name""")
