@@ -9,6 +9,7 @@
 #include "pg/json_options.hpp"
 #include "pg/option_sql.hpp"
 #include "relay/api/option_advice.hpp"
+#include "relay/api/relay_change.hpp"
 #include "relay/store/relay_start.hpp"
 #include "relay/store/worker_demand.hpp"
 #include "worker/commit_actions.hpp"
@@ -45,17 +46,31 @@ class GivenOptions {
     std::string json_;
 };
 
+// Undelivered events outlive their job, also in a dump. A job with the same ID would discard them if it is cancelled.
+JobId unused_job_id()
+{
+    relay::skip_restored_ids();
+    for (;;) {
+        const auto rows = pg::select<JobId>(R"sql(
+            SELECT new_id FROM nextval('outbox.relay_id') AS new_id
+             WHERE NOT EXISTS (SELECT FROM outbox.parked WHERE new_id::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay'))
+               AND NOT EXISTS (SELECT FROM outbox.webhook_delivery WHERE job_id = new_id))sql");
+        if (!rows.empty())
+            return std::get<0>(rows.front());
+    }
+}
+
 std::int64_t insert_job(const Job &job, const GivenOptions &options, std::int64_t total)
 {
     pg::call([] { relay::announce_relay_change_at_commit(); });
     const auto id = pg::select_value<JobId>(R"sql(
         WITH old AS (DELETE FROM outbox.job
                       WHERE job_id IN (SELECT job_id FROM outbox.job WHERE finished_at < now() - interval '30 days' FOR UPDATE SKIP LOCKED))
-        INSERT INTO outbox.job (options, relay_id, webhook_id, target, owner, scan_after, scan_last, total)
+        INSERT INTO outbox.job (options, relay_id, webhook_id, target, owner, scan_after, scan_last, total, job_id)
         VALUES ($1::jsonb || coalesce((SELECT jsonb_build_object('webhook', name) FROM outbox.webhook WHERE webhook_id = $3), '{}'),
-                $2, $3, nullif($4, 0), nullif($5, 0), $6, $7, $8) RETURNING job_id)sql",
+                $2, $3, nullif($4, 0), nullif($5, 0), $6, $7, $8, $9) RETURNING job_id)sql",
                                             {options.json(), job.receiver.relay_id(), job.receiver.webhook_id(),
-                                             job.table, job.owner, job.after, job.last, total});
+                                             job.table, job.owner, job.after, job.last, total, unused_job_id()});
     relay::warn_if_slots_are_short();
     return id;
 }

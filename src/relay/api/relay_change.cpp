@@ -184,7 +184,8 @@ void skip_restored_ids()
               FROM outbox.relay_id,
                    generate_series(last_value + is_called::int,
                                    greatest((SELECT max(relay_id) FROM outbox.relay), (SELECT max(inbox_id) FROM outbox.inbox),
-                                            (SELECT max(pull_id) FROM outbox.pull))))sql");
+                                            (SELECT max(pull_id) FROM outbox.pull), (SELECT max(job_id) FROM outbox.job),
+                                            (SELECT max(pull_id) FROM outbox.pull_dead), (SELECT max(relay_id) FROM outbox.tally))))sql");
     });
 }
 

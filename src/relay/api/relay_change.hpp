@@ -19,7 +19,8 @@ void resume_relay(const std::string &name);
 Datum change_options(FunctionCallInfo fcinfo, std::string (*change)(const std::string &, const std::string &));
 
 void require_valid_name(const std::string &noun, const std::string &name);
-// Advances outbox.relay_id past the relays, inboxes and pulls of a restored dump, which does not include the sequence.
+// Advances outbox.relay_id past the IDs of all relays, inboxes, pulls and jobs, and past those that dropped ones have
+// left behind. A dump does not include the sequence, and a subscription to ALL SEQUENCES can put it back.
 void skip_restored_ids();
 // Tells the user of another destination if the relay `default` would retain the log for ever, or park every event.
 void warn_of_unused_default();

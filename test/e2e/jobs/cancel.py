@@ -37,6 +37,22 @@ def test_a_job_that_has_ended_keeps_its_dead_letters(pg):
     assert "job failed" not in problems(pg)
 
 
+def test_a_new_job_takes_no_id_that_restored_dead_letters_have(pg):
+    job = job_with_dead_letters(pg)
+    pg.execute(f"DELETE FROM outbox.job; SELECT setval('outbox.relay_id', {job - 1})")      # a dump has neither
+    pg.execute("SELECT outbox.cancel_job(outbox.backfill('t', '{\"relay\": \"audit\"}'))")
+    assert dead(pg) == 10
+
+
+def test_no_id_is_used_twice_after_a_subscription_has_put_the_sequence_back(pg):
+    handlers.create_relay(pg)
+    first = jobs.backfill(pg, "t", relay="audit")
+    pg.execute("SELECT setval('outbox.relay_id', 2)")
+    second = jobs.backfill(pg, "t", relay="audit")
+    pg.execute("SELECT setval('outbox.relay_id', 2), outbox.create_relay('later', '{\"consumer\": \"postgres\"}')")
+    assert first < second < pg.value("SELECT relay_id FROM outbox.relay WHERE name = 'later'")
+
+
 @pytest.mark.parametrize("waiting", ["in the backlog", "for room"])
 def test_a_webhook_gets_none_of_the_parked_events_of_a_cancelled_job(pg, receiver, waiting):
     pg.execute("SELECT outbox.untrack('t'); INSERT INTO t SELECT generate_series(11, 1000); SELECT outbox.track('t')")
