@@ -19,6 +19,7 @@ tests:
             exp_annotations:
               summary: 'Events of app are late or lost'
               description: 'For the reasons, run SELECT * FROM outbox.health().'
+              runbook_url: 'docs/how-to/troubleshooting.md'
       - {eval_time: 20m, alertname: OutboxFailing}
 
   - name: dead events, a failing archive and capture failures are told after five minutes, each by itself
@@ -39,12 +40,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, database: app, kind: dead events, relay: default}
             exp_annotations:
-              summary: 'outbox_relay is degraded in app: dead events (relay default)'
+              summary: 'outbox_relay is degraded in app: dead events (default)'
               description: 'For details, run SELECT * FROM outbox.problems().'
+              runbook_url: 'docs/how-to/troubleshooting.md#dead-events'
           - exp_labels: {severity: warning, database: app, kind: archive fails}
             exp_annotations:
               summary: 'outbox_relay is degraded in app: archive fails'
               description: 'For details, run SELECT * FROM outbox.problems().'
+              runbook_url: 'docs/how-to/troubleshooting.md#archive-fails'
       - {eval_time: 30m, alertname: OutboxDegraded}
 
   - name: a backlog is told when it is large and grows, and not when it is large and falls
@@ -69,6 +72,7 @@ tests:
             exp_annotations:
               summary: 'Relay default of app falls behind: 30k events wait'
               description: 'outbox.stats() shows what its lanes wait for. Consider batches or more lanes.'
+              runbook_url: 'docs/how-to/troubleshooting.md#behind'
       - {eval_time: 60m, alertname: OutboxBacklogGrows}
 
   - name: a backlog is that of one server, not the sum of two with a database of the same name
@@ -95,28 +99,30 @@ tests:
       - eval_time: 20m
         alertname: OutboxUnwatched
         exp_alerts:
-          - exp_labels: {severity: critical}
+          - exp_labels: {severity: critical, database: app}
             exp_annotations:
-              summary: 'No metrics from outbox_relay'
+              summary: 'No metrics from outbox_relay in app'
               description: 'The database or the exporter is down, or the exporter has lost its privileges.'
+              runbook_url: 'docs/how-to/troubleshooting.md#outboxunwatched'
 
-  - name: silence of one database among others is told, for an hour
+  - name: silence of one database among others is told, for a day
     interval: 1m
     input_series:
       - series: 'outbox_health{database="app"}'
-        values: '0x300'
+        values: '0x1600'
       - series: 'outbox_health{database="gone"}'
         values: '0x100 stale'
     alert_rule_test:
       - {eval_time: 100m, alertname: OutboxUnwatched}
-      - eval_time: 120m
+      - eval_time: 25h
         alertname: OutboxUnwatched
         exp_alerts:
           - exp_labels: {severity: critical, database: gone}
             exp_annotations:
               summary: 'No metrics from outbox_relay in gone'
               description: 'The database or the exporter is down, or the exporter has lost its privileges.'
-      - {eval_time: 180m, alertname: OutboxUnwatched}
+              runbook_url: 'docs/how-to/troubleshooting.md#outboxunwatched'
+      - {eval_time: 26h, alertname: OutboxUnwatched}
 
   - name: silence of one server is told, also if another one has a database of the same name
     interval: 1m
@@ -134,3 +140,54 @@ tests:
             exp_annotations:
               summary: 'No metrics from outbox_relay in app'
               description: 'The database or the exporter is down, or the exporter has lost its privileges.'
+              runbook_url: 'docs/how-to/troubleshooting.md#outboxunwatched'
+
+  - name: a server or exporter that goes down in its first minutes is told within minutes, and until it is back
+    interval: 1m
+    input_series:
+      - {series: 'outbox_health{job="outbox_relay",instance="one",database="app"}', values: '0x3100'}
+      - {series: 'outbox_health{job="outbox_relay",instance="two",database="app"}', values: '0x3 stale _x2995 0x100'}
+      - {series: 'up{job="outbox_relay",instance="two"}', values: '1x3 0x2995 1x100'}
+      - {series: 'outbox_health{job="outbox_relay",instance="three",database="app"}', values: '0x3 stale _x2995 0x100'}
+      - {series: 'pg_up{job="outbox_relay",instance="three"}', values: '1x3 0x2995 1x100'}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: OutboxUnwatched}
+      - eval_time: 10m
+        alertname: OutboxUnwatched
+        exp_alerts: &both
+          - exp_labels: {severity: critical, job: outbox_relay, instance: two, database: app}
+            exp_annotations: &unwatched
+              summary: 'No metrics from outbox_relay in app'
+              description: 'The database or the exporter is down, or the exporter has lost its privileges.'
+              runbook_url: 'docs/how-to/troubleshooting.md#outboxunwatched'
+          - exp_labels: {severity: critical, job: outbox_relay, instance: three, database: app}
+            exp_annotations: *unwatched
+      - {eval_time: 49h, alertname: OutboxUnwatched, exp_alerts: *both}
+      - {eval_time: 3002m, alertname: OutboxUnwatched}
+
+  - name: an exporter that has never answered is told, with a link to the published manual
+    interval: 1m
+    external_labels: {outbox_manual: 'https://wiki.example.com/outbox'}
+    input_series:
+      - {series: 'outbox_health{job="outbox_relay",instance="one",database="app"}', values: '0x20'}
+      - {series: 'up{job="outbox_relay",instance="two"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: OutboxUnwatched
+        exp_alerts:
+          - exp_labels: {severity: critical, job: outbox_relay, instance: two}
+            exp_annotations:
+              summary: 'No metrics from outbox_relay'
+              description: 'The database or the exporter is down, or the exporter has lost its privileges.'
+              runbook_url: 'https://wiki.example.com/outbox/how-to/troubleshooting.md#outboxunwatched'
+
+  - name: a Prometheus without any metrics of outbox_relay is told
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: OutboxUnwatched
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: 'No metrics from outbox_relay'
+              description: 'The database or the exporter is down, or the exporter has lost its privileges.'
+              runbook_url: 'docs/how-to/troubleshooting.md#outboxunwatched'

@@ -10,7 +10,7 @@ import pytest
 from harness import handlers, jobs, processes, replicas, senders, sources
 from harness.certificates import Authority
 from harness.consumer import read_queue
-from harness.pages import blocks, problem_sections, run_sql, section
+from harness.pages import DOCS, blocks, problem_sections, run_sql, section
 from harness.receiver import alter_webhook, create_webhook, wait_webhook
 from harness.waiting import wait_until
 
@@ -466,6 +466,11 @@ def test_every_problem_has_a_section():
     elsewhere += "no puller", "old kept events", "rule needs review", "rule lost"       # in e2e/sql_edition/source_health.py
     elsewhere += "source soon deletes", "source capture"        # in e2e/sql_edition/kept_events.py
     assert set(problem_sections()) == {*CASES, *elsewhere, "inbox dead letters in broker"}      # shares its case
+
+
+def test_an_alert_can_link_to_each_problem_by_its_name():
+    page = (DOCS / "how-to/troubleshooting.md").read_text(encoding="utf-8")
+    assert [name for name in problem_sections() if f"\n## {name}\n" not in page and f'<a id="{name.replace(" ", "-")}">' not in page] == []
 
 
 def test_the_application_can_continue_without_the_library_and_get_its_events_back(stage):
