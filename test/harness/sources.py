@@ -3,6 +3,7 @@
 import json
 import select
 import socket
+import ssl
 import threading
 from contextlib import suppress
 
@@ -124,3 +125,31 @@ class Wire:
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
         self.cut()
+
+
+class TlsWire(Wire):
+    """Ends TLS in front of the source, and gathers each reply into records of 16 kB. PostgreSQL itself sends 8 kB."""
+
+    def __init__(self, port, certificate):
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self._tls.load_cert_chain(certificate.cert_file, certificate.key_file)
+        super().__init__(port)
+
+    def _carry(self, client):
+        with suppress(OSError), client, socket.create_connection(self._target) as server:
+            client.recv(8)      # SSLRequest
+            client.sendall(b"S")
+            with self._tls.wrap_socket(client, server_side=True) as secured:
+                self._ends.append(secured)
+                reply = b""
+                while True:
+                    ready = select.select([secured, server], [], [], 0.05 if reply else None)[0]
+                    if not ready:
+                        secured.sendall(reply)
+                        reply = b""
+                    elif not (data := ready[0].recv(65536)):
+                        return
+                    elif ready[0] is server:
+                        reply += data
+                    else:
+                        server.sendall(data)

@@ -13,6 +13,7 @@
 #include <libpq-fe.h>
 #include <memory>
 #include <netdb.h>
+#include <openssl/ssl.h>
 #include <sstream>
 #include <stdexcept>
 #include <string>
@@ -161,6 +162,7 @@ class LibpqConnection final : public SqlConnection {
     void time_current_address();
     std::string option(const char *name) const;
     void require(bool succeeded) const;
+    void consume_input();
 
     Target target_;
     std::unique_ptr<PGconn, Deleter<PQfinish>> connection_;
@@ -270,10 +272,24 @@ void LibpqConnection::send(std::vector<Statement> statements)
     require(PQpipelineSync(connection_.get()) != 0 && PQsetSingleRowMode(connection_.get()) != 0);
 }
 
+// A libpq before 15.19 reads only as much of a TLS record as its buffer has room for. The rest is then inside OpenSSL,
+// and the socket would never become readable for it. The server has already loaded OpenSSL for this module.
+void LibpqConnection::consume_input()
+{
+    const auto has_decrypted_input = [&] {
+        const auto *tls = static_cast<const SSL *>(PQsslStruct(connection_.get(), "OpenSSL"));
+        return tls != nullptr && SSL_pending(tls) > 0;
+    };
+    do
+        require(PQconsumeInput(connection_.get()) != 0);
+    while (has_decrypted_input());
+}
+
 SqlConnection::Wants LibpqConnection::receive()
 {
     const int unsent = PQflush(connection_.get());
-    require(unsent >= 0 && PQconsumeInput(connection_.get()) != 0);
+    require(unsent >= 0);
+    consume_input();
     while (PQisBusy(connection_.get()) == 0) {
         const std::unique_ptr<PGresult, Deleter<PQclear>> result(PQgetResult(connection_.get()));
         if (!result) {

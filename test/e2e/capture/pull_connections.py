@@ -3,11 +3,13 @@
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import psycopg
 import pytest
 
 from harness import handlers, processes, roles, sources
+from harness.certificates import Authority
 from harness.pgbouncer import pgbouncer
 from harness.sources import PASSWORD, PLANE, adopt, as_owner, import_tables, insert, prepare, problems, wait_drained, wait_pull
 from harness.waiting import wait_until
@@ -155,3 +157,19 @@ def test_polls_slow_down_while_an_old_snapshot_makes_them_expensive(pg, source, 
         wait_pull(pg, "(pulled, errors) = (1, 0)")
     note(f"{polls:.1f} polls/s and {share:.1%} of a core with {rows} deleted rows")
     assert polls < 2
+
+
+def test_a_reply_that_ends_in_a_large_tls_record_is_read_to_its_end(pg, source):
+    """Only a libpq before 15.19 leaves a part of the record in OpenSSL."""
+    pg.environment["HOME"] = str(pg.directory)      # libpq looks there for a client certificate
+    pg.restart()
+    as_owner(source, PLANE)
+    certificate = Authority(pg.directory / "ca").issue("proxy")
+    with closing(sources.TlsWire(source.port, certificate)) as proxy:
+        import_tables(pg, source.port, pooler=proxy.port)
+        adopt(pg)
+        for events in (11, 7, 3):
+            source.execute("INSERT INTO outbox (event_type, payload) SELECT 't', to_jsonb(repeat('x', 4000)) FROM generate_series(1, %s)",
+                           (events,))
+            wait_drained(source, 20)
+        wait_pull(pg, "(pulled, errors) = (21, 0)")
