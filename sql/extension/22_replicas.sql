@@ -123,3 +123,10 @@ CREATE OR REPLACE FUNCTION outbox.compare_with_source(subid oid) RETURNS boolean
     AS 'MODULE_PATHNAME', 'outbox_compare_with_source';
 COMMENT ON FUNCTION outbox.compare_with_source IS
     'Internal. Asks the source now, for outbox.subscription_findings(). Returns false if the comparison is incomplete.';
+
+CREATE OR REPLACE FUNCTION outbox.is_source_rewound(subid oid, connected_at timestamptz) RETURNS boolean
+    LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_is_source_rewound';
+COMMENT ON FUNCTION outbox.is_source_rewound IS
+    'Internal. Whether the source was found behind the subscription since this server started. It asks the source, unless that has '
+    'answered since connected_at.';

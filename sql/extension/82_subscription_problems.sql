@@ -23,6 +23,30 @@ CREATE OR REPLACE FUNCTION outbox.captured_subscriptions(or_pending boolean DEFA
 $$;
 COMMENT ON FUNCTION outbox.captured_subscriptions IS 'Internal. Returns the subscriptions of this database whose changes make events.';
 
+-- A source that is put back to a disk snapshot still has the slot, and skips all changes up to the position that the subscription
+-- had reached. Once it has passed that position, nothing shows the loss. So the keeper asks after each new connection of the
+-- subscription's worker, whether or not anyone calls outbox.health(), and stores the answer.
+CREATE OR REPLACE FUNCTION outbox.watch_sources() RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    subscription record;
+BEGIN
+    DELETE FROM outbox.rewound_source WHERE subid NOT IN (SELECT oid FROM pg_subscription);
+    FOR subscription IN
+        SELECT subid, subname, (SELECT coalesce(max(backend_start), '-infinity') FROM pg_stat_subscription AS w JOIN pg_stat_activity USING (pid)
+                                 WHERE w.subid = s.subid AND relid IS NULL AND received_lsn IS NOT NULL) AS connected_at
+          FROM outbox.captured_subscriptions() AS s WHERE subid NOT IN (SELECT subid FROM outbox.rewound_source)
+    LOOP
+        IF outbox.is_source_rewound(subscription.subid, subscription.connected_at) THEN
+            INSERT INTO outbox.rewound_source VALUES (subscription.subid);
+            RAISE WARNING 'outbox_relay: the source of subscription "%" has gone back to an earlier state, and changes are skipped', subscription.subname
+                  USING HINT = 'Subscribe again, and reconcile.';
+        END IF;
+    END LOOP;
+END
+$$;
+COMMENT ON FUNCTION outbox.watch_sources IS 'Internal. Maintains outbox.rewound_source.';
+
 -- The worker exits at an error, and starts again after a few seconds. So an error counts until a worker has committed, or has
 -- stayed connected with nothing to apply.
 CREATE OR REPLACE FUNCTION outbox.stall_of(subscription oid, is_enabled boolean, max_delay interval)
@@ -34,6 +58,7 @@ CREATE OR REPLACE FUNCTION outbox.stall_of(subscription oid, is_enabled boolean,
                                || min(detail) FILTER (WHERE finding = 'missing columns'), '') AS error,
                min(since) FILTER (WHERE finding = 'error') < clock_timestamp() - max_delay AS error_is_old,
                bool_or(finding = 'lost slot') AS has_lost_slot,
+               bool_or(finding = 'rewound') OR subscription IN (SELECT subid FROM outbox.rewound_source) AS is_rewound,
                clock_timestamp() - min(since) FILTER (WHERE finding = 'delay') AS delay
           FROM outbox.subscription_findings(subscription) WHERE relid = 0
     ), worker AS (
@@ -46,6 +71,7 @@ CREATE OR REPLACE FUNCTION outbox.stall_of(subscription oid, is_enabled boolean,
          WHERE w.subid = subscription AND w.relid IS NULL
     )
     SELECT is_failing, detail FROM found, worker, LATERAL (VALUES
+           (0, is_rewound, true, 'the source has gone back to an earlier state, and changes since are lost: subscribe again, and reconcile'),
            (1, has_lost_slot, true, 'the slot at the source is lost, and so are the changes since: subscribe again, and reconcile'),
            (2, NOT is_enabled, error_is_old, concat_ws('; ', 'the source keeps its WAL until the subscription is enabled', error)),
            (3, blocked_since < clock_timestamp() - max_delay, true, format('its worker waits for a lock of process %s', blockers)),

@@ -42,3 +42,8 @@ DROP FUNCTION IF EXISTS outbox.discard_deliveries;
 
 -- Their results have a new column.
 DROP FUNCTION IF EXISTS outbox.queue_problems, outbox.node_problems;
+
+CREATE TABLE outbox.rewound_source (
+    subid      oid         PRIMARY KEY,
+    noticed_at timestamptz NOT NULL DEFAULT now()
+);

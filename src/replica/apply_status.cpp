@@ -161,4 +161,15 @@ void store_report(Oid subscription, const SourceReport &report)
     LWLockRelease(lock);
 }
 
+void store_position_check(Oid subscription, bool is_behind)
+{
+    const TimestampTz now = GetCurrentTimestamp();
+    LWLockAcquire(lock, LW_EXCLUSIVE);
+    SubscriptionStatus &status = entry_of(subscription);
+    status.position_checked_at = now;
+    if (is_behind && status.rewound_at == 0)
+        status.rewound_at = now;
+    LWLockRelease(lock);
+}
+
 } // namespace outbox::replica

@@ -35,6 +35,8 @@ struct SubscriptionStatus {
     TimestampTz committed_at; // at the source, of the last transaction that was applied
     TimestampTz applied_at;
     SourceReport report;
+    TimestampTz position_checked_at; // when the source's position was last compared with the subscription's
+    TimestampTz rewound_at;          // when it was first found to be behind; 0: never
 };
 
 // Beyond these numbers, the entry that is longest unchanged is forgotten.
@@ -48,5 +50,6 @@ void install_apply_hooks();
 void copy_apply_errors(ApplyErrors *errors);
 SubscriptionStatus status_of(Oid subscription);
 void store_report(Oid subscription, const SourceReport &report);
+void store_position_check(Oid subscription, bool is_behind);
 
 } // namespace outbox::replica

@@ -1,5 +1,5 @@
-// outbox.subscription_findings() and outbox.compare_with_source(), which tell health() whether a subscription still
-// carries what the rules need. They change nothing at the source.
+// outbox.subscription_findings(), outbox.compare_with_source() and outbox.is_source_rewound(), which tell health()
+// whether a subscription still carries what the rules need. They change nothing at the source.
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 #include "pg/encoding.hpp"
@@ -17,6 +17,7 @@ extern "C" {
 
 OUTBOX_SQL_FUNCTION(outbox_subscription_findings)
 OUTBOX_SQL_FUNCTION(outbox_compare_with_source)
+OUTBOX_SQL_FUNCTION(outbox_is_source_rewound)
 
 namespace outbox::replica {
 
@@ -31,12 +32,17 @@ constexpr std::chrono::seconds patience{2};
 
 // It needs a password exactly when the subscription's own worker does. That rule is new in version 16.
 constexpr const char *select_subscription = R"sql(
-    SELECT subslotname, subpublications, NOT rolsuper AND to_jsonb(s) @> '{"subpasswordrequired": true}'
+    SELECT subslotname, subpublications, NOT rolsuper AND to_jsonb(s) @> '{"subpasswordrequired": true}',
+           coalesce((SELECT remote_lsn FROM pg_replication_origin_status WHERE external_id = 'pg_' || s.oid), '0/0')::text
       FROM pg_subscription AS s JOIN pg_roles AS r ON r.oid = subowner WHERE s.oid = $1 AND subslotname IS NOT NULL)sql";
 
 // Version 16 invalidates a slot for other reasons too, and then also shows it as lost.
 constexpr const char *select_usable_slot =
     "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND wal_status IS DISTINCT FROM 'lost'";
+
+// $1 is the position that the subscription has applied. A standby that has just restarted may be behind without a loss.
+constexpr const char *select_if_behind =
+    "SELECT WHERE CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_lsn() < $1::pg_lsn END";
 
 // attnames is new in version 15. The value that ADD COLUMN gave to existing rows is not replicated, and Django drops
 // the default afterwards, so it comes from attmissingval. Only version 18 can send generated columns.
@@ -80,17 +86,20 @@ struct SourceState {
     std::optional<std::vector<std::string>> gaps;
 };
 
-std::optional<SourceState> ask_source(Oid subscription)
+// Checks the source's position, and then calls ask(session, slot, publications). It gives up silently if the source is
+// unavailable or slow.
+template <typename F>
+void visit_source(Oid subscription, F &&ask)
 {
-    const auto rows = pg::select<std::string, std::string, bool>(select_subscription, {subscription});
+    const auto rows = pg::select<std::string, std::string, bool, std::string>(select_subscription, {subscription});
     if (rows.empty())
-        return std::nullopt;
-    const auto &[slot, publications, requires_password] = rows.front();
+        return;
+    const auto &[slot, publications, requires_password, applied] = rows.front();
     // The subscription's worker gets the same error, and health() reports that one.
     const char *connection_string = nullptr;
     auto look_up = [&] { connection_string = pg::compat::connection_string_of(subscription); };
     if (pg::call([&] { return pg::attempt(look_up); }) != nullptr || connection_string == nullptr)
-        return std::nullopt;
+        return;
     const auto deadline = std::chrono::steady_clock::now() + patience;
     const auto attend = [&] {
         pg::call([] { CHECK_FOR_INTERRUPTS(); });
@@ -100,19 +109,29 @@ std::optional<SourceState> ask_source(Oid subscription)
     const pull::SourceLogin login{
         {connection_string, {{"fallback_application_name", "outbox_relay"}, {"client_encoding", "UTF8"}}},
         requires_password};
-    std::optional<SourceState> state;
     try {
         pull::SourceSession session(login, attend);
-        state = SourceState{!session.select(select_usable_slot, {slot}).empty(),
-                            session.select(select_published_columns, {pg::utf8(publications)}).at(0).at(0)};
-        state->gaps = find_publication_gaps(subscription, publications, session);
+        const bool is_behind = !session.select(select_if_behind, {applied}).empty();
+        pg::call([&] { store_position_check(subscription, is_behind); });
+        ask(session, slot, publications);
     } catch (const pull::SourceError &) {
-        return state;
+        return;
     } catch (const pg::Error &error) {
         // The module libpq is optional.
         if (error.sqlstate() != ERRCODE_UNDEFINED_FILE && error.sqlstate() != ERRCODE_LOCK_NOT_AVAILABLE)
             throw;
     }
+}
+
+std::optional<SourceState> ask_source(Oid subscription)
+{
+    std::optional<SourceState> state;
+    visit_source(
+        subscription, [&](pull::SourceSession &session, const std::string &slot, const std::string &publications) {
+            state = SourceState{!session.select(select_usable_slot, {slot}).empty(),
+                                session.select(select_published_columns, {pg::utf8(publications)}).at(0).at(0)};
+            state->gaps = find_publication_gaps(subscription, publications, session);
+        });
     return state;
 }
 
@@ -200,6 +219,7 @@ void list_findings(FunctionCallInfo fcinfo, Oid subscription)
     SourceReport report = status.report;
     if (is_outdated)
         (void)renew_report(subscription, &report);
+    add("rewound", {}, pg::call([&] { return status_of(subscription).rewound_at; }));
     add("lost slot", {}, report.has_lost_slot ? report.made_at : 0);
     add("missing columns", report.missing_columns.data());
     add("unpublished table", report.unpublished_table.data());
@@ -229,4 +249,14 @@ Datum outbox_compare_with_source(PG_FUNCTION_ARGS)
     bool is_complete = false;
     pg::entry([&] { is_complete = replica::renew_report(PG_GETARG_OID(0), &report); });
     PG_RETURN_BOOL(is_complete);
+}
+
+Datum outbox_is_source_rewound(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    const Oid subscription = PG_GETARG_OID(0);
+    if (replica::status_of(subscription).position_checked_at < PG_GETARG_TIMESTAMPTZ(1))
+        pg::entry([&] { replica::visit_source(subscription, [](const auto &...) {}); });
+    PG_RETURN_BOOL(replica::status_of(subscription).rewound_at != 0);
 }

@@ -130,6 +130,7 @@ class Keeper {
     bool log_is_used_ = false;
     bool anything_to_relay_ = false;
     bool has_jobs_ = false;
+    bool is_replica_ = false;
     std::optional<std::uint32_t> roles_published_at_; // relay_changes() at that time
     Housekeeping housekeeping_;
 };
@@ -180,6 +181,7 @@ void Keeper::learn()
                                                         is_kind(RelayKind::webhooks) + " LIMIT 1")
                                                   .empty();
         has_jobs_ = has_running_jobs();
+        is_replica_ = !pg::query("SELECT FROM pg_subscription_rel LIMIT 1").empty();
         relays_ = load_supervised();
         if (roles_published_at_ != changes) {
             supervisor::publish_stored_roles();
@@ -365,6 +367,8 @@ End Keeper::run()
             const RegistryLock lock;
             ensure_worker(WorkerKind::jobs);
         }
+        if (is_replica_ && worker::notes::add("watched the sources", std::chrono::milliseconds(look_interval / 2)))
+            attempt([] { in_transaction("watching the sources", [] { pg::query("SELECT outbox.watch_sources()"); }); });
         settled &= attempt([&] { housekeeping_.keep(); });
         set_resting_activity(anything_to_relay_ ? "looking after lanes and slices" : "waiting for the first event");
         // A keeper is always idle: what it waits for needs another process.

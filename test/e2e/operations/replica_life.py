@@ -1,5 +1,7 @@
 """The steps of docs/how-to/logical-replica.md, and what health() says when a subscription fails."""
 
+import shutil
+
 import psycopg
 import pytest
 
@@ -193,6 +195,36 @@ def test_a_lost_slot_is_reported_and_the_guide_recovers_from_it(pair, loss):
     pair.start().on_replica(reconcile)
     source.execute("DELETE FROM issue_labels")
     assert sorted(event[:2] for event in pair.events()) == [("issues.updated", key) for key in "123"]
+    wait_healthy(replica)
+
+
+@pytest.mark.long
+def test_a_source_that_was_put_back_is_reported_until_the_guide_has_recovered_from_it(pair):
+    source, replica = pair.source, pair.replica
+    fill_wal = "SELECT pg_logical_emit_message(true, 'test', repeat('x', %s))"
+    snapshot = source.directory / "snapshot"
+    source.stop()
+    processes.run(["cp", "-a", str(source.data), str(snapshot)])
+    source.start().execute(fill_wal, (1_000_000,))
+    source.execute("INSERT INTO issue_labels VALUES (2, 7)")
+    wait_until(lambda: replica.execute("TABLE outbox.event"))
+    source.stop()
+    shutil.rmtree(source.data)
+    snapshot.rename(source.data)
+    source.start().execute("INSERT INTO issues SELECT generate_series(11, 30)")
+
+    # Nobody asks for the health before the source has passed the position again.
+    wait_until(lambda: "has gone back" in replica.log_text(), 30)
+    source.execute(fill_wal, (2_000_000,))
+    replica.restart()
+    assert wait_problem(replica, "subscription stalled", "has gone back")[0] == "failing"
+
+    reset, reconcile = steps("## Recover from a lost slot")
+    pair.on_replica(reset)
+    wait_until(lambda: not source.value("SELECT active FROM pg_replication_slots"))
+    source.execute("SELECT pg_drop_replication_slot('app')")
+    pair.start().on_replica(reconcile)
+    assert {key for _, key, _ in pair.events()} >= {str(key) for key in range(11, 31)}
     wait_healthy(replica)
 
 
