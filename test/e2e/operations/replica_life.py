@@ -1,6 +1,7 @@
 """The steps of docs/how-to/logical-replica.md, and what health() says when a subscription fails."""
 
 import shutil
+import sys
 
 import psycopg
 import pytest
@@ -225,6 +226,52 @@ def test_a_source_that_was_put_back_is_reported_until_the_guide_has_recovered_fr
     source.execute("SELECT pg_drop_replication_slot('app')")
     pair.start().on_replica(reconcile)
     assert {key for _, key, _ in pair.events()} >= {str(key) for key in range(11, 31)}
+    wait_healthy(replica)
+
+
+MANAGE = """
+import sys
+from django.conf import settings
+from django.core.management import execute_from_command_line
+settings.configure(INSTALLED_APPS=["django.contrib.contenttypes", "tracker"],
+                   DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}})
+execute_from_command_line(sys.argv)"""
+MIGRATION = """
+from django.db import migrations, models
+class Migration(migrations.Migration):
+    dependencies, operations = {}, [migrations.{}]"""
+
+
+def test_the_steps_for_django_work_although_its_own_tables_are_published(servers):
+    source, replica = servers
+    project = source.directory / "project"
+    (project / "tracker/migrations").mkdir(parents=True)
+    for name, text in {
+            "manage.py": MANAGE, "tracker/models.py": "", "tracker/migrations/__init__.py": "",
+            "tracker/migrations/0001_initial.py": MIGRATION.format([], """SeparateDatabaseAndState([], [migrations.CreateModel(
+                "Issue", [("id", models.IntegerField(primary_key=True))], {"db_table": "issues"})])"""),
+            "tracker/migrations/0002_priority.py": MIGRATION.format(
+                [("tracker", "0001_initial")], 'AddField("Issue", "priority", models.IntegerField(default=3))')}.items():
+        (project / name).write_text(text, encoding="utf-8")
+    processes.own(project)
+    environment = processes.environment(PATH=f"{source.bin}:/usr/bin:/bin", REPLICA=replica.dsn(user="app_owner"),
+                                        PGPASSWORD=sources.PASSWORD, **source.client_variables(user="plane"))
+
+    def shell(step):
+        processes.run(["bash", "-e", "-c", f'python() {{ {sys.executable} "$@"; }}\n{step}'], env=environment, cwd=project)
+
+    shell("python manage.py migrate tracker 0001")
+    pair = Pair(source, replica)
+    source.execute("GRANT SELECT ON django_migrations TO relay; ALTER PUBLICATION outbox ADD TABLE django_migrations")
+    pair.start()
+    at_source, on_replica = steps("### With Django")
+    source.execute("INSERT INTO issues VALUES (3)")
+    shell(at_source)
+    source.execute("INSERT INTO issues (id, priority) VALUES (4, 1)")
+    wait_problem(replica, "subscription stalled", "priority")
+    shell(on_replica)
+    assert [event[:2] for event in pair.events()] == [("issues.created", "3"), ("issues.created", "4")]
+    assert replica.execute("SELECT priority FROM issues ORDER BY id") == [(3,), (3,), (3,), (1,)]
     wait_healthy(replica)
 
 
