@@ -194,20 +194,21 @@ $$;
 COMMENT ON FUNCTION outbox.revive_deliveries IS
     'Internal. Makes the dead deliveries of an event pending, or with null all but skipped ones. A transform then runs again.';
 
-CREATE OR REPLACE FUNCTION outbox.discard_deliveries(webhook_id bigint, event_id uuid, died_before timestamptz) RETURNS bigint
+CREATE OR REPLACE FUNCTION outbox.discard_deliveries(webhook_id bigint, event_id uuid, died_before timestamptz, job_id bigint) RETURNS bigint
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan AS $$
 DECLARE
     letters bigint;
 BEGIN
     WITH gone AS (DELETE FROM outbox.webhook_delivery AS d
                    WHERE dead AND died_at < $3 AND ($2 IS NULL AND d.webhook_id = $1 OR d.webhook_id + 0 = $1 AND $2 IN (message_id, d.event_id))
+                     AND ($4 IS NULL OR d.job_id = $4 AND NOT skipped)
                   RETURNING coalesce(d.event_id, message_id) AS event_id)
     SELECT outbox.record_undelivered($1, 'discarded', array_agg(outbox.event_number(gone.event_id))) INTO letters FROM gone;
     RETURN letters;
 END
 $$;
 COMMENT ON FUNCTION outbox.discard_deliveries IS
-    'Internal. Deletes dead deliveries of a webhook, records them for traces, and returns their number. A null event means any.';
+    'Internal. Deletes dead deliveries of a webhook, records them for traces, and returns their number. A null event or job means any.';
 
 -- A URL can have secrets anywhere but in its host. With a volatile function such as clock_timestamp(), every join with this
 -- view would compute all of its rows.

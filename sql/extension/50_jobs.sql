@@ -28,6 +28,9 @@ BEGIN
     PERFORM outbox.discard_relay_events(name, id, format('job %s was cancelled', $1), NULL)
        FROM outbox.parked JOIN outbox.relay USING (relay_id)
       WHERE $1::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') AND reason <> 'skipped';
+    -- The worker discards the rest. It also takes the dead copies of a replay, which traces must tell from their originals.
+    PERFORM outbox.discard_deliveries(outbox.lock_webhook(w.name), NULL, 'infinity', $1)
+       FROM outbox.webhook AS w JOIN outbox.job AS j USING (webhook_id) WHERE j.job_id = $1 AND j.target IS NOT NULL;
     INSERT INTO outbox.webhook_change (webhook_id, retry, cancelled_job)
     SELECT outbox.lock_webhook(w.name), false, $1 FROM outbox.webhook AS w JOIN outbox.job AS j USING (webhook_id) WHERE j.job_id = $1;
     PERFORM outbox.wake_workers();

@@ -234,7 +234,7 @@ BEGIN
           FROM outbox.parked AS p WHERE p.relay_id + 0 = destination AND p.state = 'dead' AND p.event_id = only_event AND p.since < cutoff;
     ELSE
         IF kind = 'webhook' THEN
-            letters := outbox.discard_deliveries(destination, only_event, cutoff);
+            letters := outbox.discard_deliveries(destination, only_event, cutoff, NULL);
         ELSIF kind = 'inbox' THEN
             letters := outbox.discard_parked(destination::integer, ARRAY(
                 SELECT p.id FROM outbox.inbox_parked AS p

@@ -59,31 +59,32 @@ COMMENT ON FUNCTION outbox.restore_problems IS 'Internal. The part of outbox.pro
 CREATE OR REPLACE FUNCTION outbox.inbox_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT severity, problem, name, lane, detail FROM outbox.destination_status(max_delay, 'inbox') WHERE severity <> 'ok'
+    UNION ALL
+    SELECT 'degraded', 'inbox dead letters in broker', name, NULL, format('%s in queue "%s.dlq"', messages, options ->> 'queue')
+      FROM outbox.inbox, outbox.dead_letter_depth(inbox_id, (options ->> 'queue') || '.dlq') AS messages
+     WHERE messages > 0
 $$;
 COMMENT ON FUNCTION outbox.inbox_problems IS 'Internal. The part of outbox.problems() that concerns inboxes.';
 
--- One row per relay or inbox, because the metric of problems has no label for the queue.
-CREATE OR REPLACE FUNCTION outbox.queue_problems()
-    RETURNS TABLE (kind text, severity text, problem text, relay text, lane smallint, detail text)
+-- One row per relay, because the metric of problems has no label for the queue.
+CREATE OR REPLACE FUNCTION outbox.queue_problems() RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    WITH queues (kind, problem, id, name, queue) AS (
-        SELECT 'relay', 'dead letters in broker', relay_id, name, watched #>> '{}'
+    WITH queues (id, name, queue) AS (
+        SELECT relay_id, name, watched #>> '{}'
           FROM outbox.relay, jsonb_path_query(options, 'lax $.watch_queues[*]') AS watched
         UNION
         -- An inbox reports its own queue.
-        SELECT 'relay', 'dead letters in broker', relay_id, name, queue
+        SELECT relay_id, name, queue
           FROM outbox.relay AS r, outbox.declared_queues(relay_id, 'dead letters') AS queue
          WHERE NOT EXISTS (SELECT FROM outbox.inbox AS i
                             WHERE i.options ->> 'queue' = queue AND i.options -> 'server' IS NOT DISTINCT FROM r.options -> 'server')
-        UNION ALL
-        SELECT 'inbox', 'inbox dead letters in broker', inbox_id, name, options ->> 'queue' FROM outbox.inbox
     )
-    SELECT kind, 'degraded', problem, name, NULL::smallint, string_agg(format('%s in queue "%s.dlq"', messages, queue), ', ' ORDER BY queue)
+    SELECT 'degraded', 'dead letters in broker', name, NULL::smallint, string_agg(format('%s in queue "%s.dlq"', messages, queue), ', ' ORDER BY queue)
       FROM queues, outbox.dead_letter_depth(id, queue || '.dlq') AS messages
      WHERE messages > 0
-     GROUP BY kind, problem, name
+     GROUP BY name
 $$;
-COMMENT ON FUNCTION outbox.queue_problems IS 'Internal. The part of outbox.problems() that concerns the dead-letter queues of RabbitMQ.';
+COMMENT ON FUNCTION outbox.queue_problems IS 'Internal. The part of outbox.problems() that concerns the dead-letter queues of relays.';
 
 CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$

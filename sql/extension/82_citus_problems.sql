@@ -27,7 +27,7 @@ $$;
 COMMENT ON FUNCTION outbox.node_report IS
     'Internal. Returns the problems and paused webhooks of this Citus worker, what its shards hide, and the hash of its configuration.';
 
-CREATE OR REPLACE FUNCTION outbox.node_problems(max_delay interval)
+CREATE OR REPLACE FUNCTION outbox.citus_problems(max_delay interval)
     RETURNS TABLE (kind text, severity text, problem text, relay text, lane smallint, detail text)
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET intervalstyle = 'iso_8601' AS $$
 #variable_conflict use_column
@@ -60,4 +60,4 @@ BEGIN
            AS p (kind text, severity text, problem text, relay text, lane smallint, detail text);
 END
 $$;
-COMMENT ON FUNCTION outbox.node_problems IS 'Internal. The part of outbox.problems() that concerns the workers of a Citus cluster.';
+COMMENT ON FUNCTION outbox.citus_problems IS 'Internal. The part of outbox.problems() that concerns the workers of a Citus cluster.';

@@ -8,7 +8,7 @@ CREATE OR REPLACE FUNCTION outbox.problems_with_kind(max_delay interval)
     UNION ALL SELECT 'relay', * FROM outbox.database_problems()
     UNION ALL SELECT NULL, * FROM outbox.restore_problems(max_delay)
     UNION ALL SELECT 'inbox', * FROM outbox.inbox_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.queue_problems()
+    UNION ALL SELECT 'relay', * FROM outbox.queue_problems()
     UNION ALL SELECT 'pull', * FROM outbox.pull_problems(max_delay)
     UNION ALL SELECT NULL, * FROM outbox.webhook_problems(max_delay)
     UNION ALL SELECT NULL, * FROM outbox.certificate_problems()
@@ -18,7 +18,7 @@ CREATE OR REPLACE FUNCTION outbox.problems_with_kind(max_delay interval)
     UNION ALL SELECT NULL, * FROM outbox.inheritance_problems()
     UNION ALL SELECT 'subscription', * FROM outbox.subscription_problems(max_delay)
     UNION ALL SELECT NULL, * FROM outbox.worker_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.node_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.citus_problems(max_delay)
 $$;
 COMMENT ON FUNCTION outbox.problems_with_kind IS
     'Internal. Returns outbox.problems(), and whether its column relay names a relay, inbox, pull or subscription.';

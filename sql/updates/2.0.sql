@@ -38,10 +38,9 @@ UPDATE outbox.webhook
 DROP FUNCTION outbox.with_repaired_pem;
 
 ALTER TABLE outbox.webhook_change ADD cancelled_job bigint;
-DROP FUNCTION IF EXISTS outbox.discard_deliveries;
 
--- Their results have a new column.
-DROP FUNCTION IF EXISTS outbox.queue_problems, outbox.node_problems;
+-- Its successor has another name. With the same one, an update would take it for old, and not revoke it from PUBLIC.
+DROP FUNCTION IF EXISTS outbox.node_problems;
 
 CREATE TABLE outbox.rewound_source (
     subid      oid         PRIMARY KEY,

@@ -54,7 +54,7 @@ SELECT functions_are('outbox', ARRAY(SELECT proname FROM pg_proc WHERE obj_descr
     'resting_state', 'warn_if_resting', 'pause_destination', 'resume_destination', 'retry_now', 'skip_event', 'relay_to_drain', 'drain_destination',
     'ascii_json', 'sender_failures', 'receive', 'ack_events', 'schedule', 'unschedule', 'note_scheduled',
     'schedule_problems',
-    'distribute_config', 'fetch_shared_config', 'is_citus_coordinator', 'node_problems', 'node_report', 'shared_config',
+    'distribute_config', 'fetch_shared_config', 'is_citus_coordinator', 'citus_problems', 'node_report', 'shared_config',
     'shared_config_hash', 'shared_objects', 'hidden_by_trigger', 'note_other_nodes', 'warn_of_other_nodes',
     'history', 'next_samples', 'record_history',
     'inheritance_problems', 'is_hypertable', 'dead_letter_depth', 'queue_problems', 'certificate_problems', 'imminent_expiry',
