@@ -82,7 +82,7 @@ def sql_loop(pg: Postgres, broker: Broker, events: int) -> Result:
         session.execute(LOOP)
         seconds = time.monotonic() - began
     pg.execute("DROP TABLE envelopes")
-    return seconds, 0
+    return seconds, 0, 0
 
 
 def handler_relay(pg: Postgres, broker: Broker, events: int) -> Result:

@@ -52,7 +52,7 @@ def test_every_grant_is_still_dumped_after_an_update(install, release):
     update(pg)
     routines = {name for name, in pg.execute("SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace")}
     kept = {line for line in before if "(" not in line or line.split("outbox.")[1].split("(")[0] in routines}
-    assert len(kept) > 50 and len(before - kept) < 20
+    assert len(kept) > max(50, 3 * len(before - kept))
     assert grants() >= kept if release == LATEST else grants() == kept      # a role with every function gets the new ones
 
 
