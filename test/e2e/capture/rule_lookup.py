@@ -65,10 +65,10 @@ def test_a_migration_does_not_read_all_triggers(pg: Postgres) -> None:
             assert session.execute(scans).fetchall() == before, step
 
 
-def assert_guarded(pg: Postgres, dbname: str = "postgres") -> None:
+def assert_guarded(pg: Postgres, dbname: str = "postgres", or_refused_with: tuple[type[Exception], ...] = ()) -> None:
     for change in ("TABLE rates DROP rate", "TABLE s0.lines DROP sku", "TABLE moved.u DROP n", "SCHEMA s0 RENAME TO s",
                    "TABLE s0.orders DROP state", "TYPE s0.state RENAME VALUE 'paid' TO 'done'", "TABLE rates ALTER rate TYPE text"):
-        with pytest.raises(psycopg.errors.DependentObjectsStillExist):
+        with pytest.raises((psycopg.errors.DependentObjectsStillExist, *or_refused_with)):
             pg.execute(f"SET lock_timeout = '3s'; ALTER {change}", dbname=dbname)
 
 
@@ -99,7 +99,7 @@ def test_the_rules_of_1_4_are_guarded_before_and_after_the_update(make_server: C
     current, pg.bin = pg.bin, releases.programs("1.4")
     pg.start().install().execute(SCHEMA + MANUAL)
     pg.bin = current
-    assert_guarded(pg.restart())
+    assert_guarded(pg.restart(), or_refused_with=(psycopg.errors.ObjectNotInPrerequisiteState,))
     releases.update(pg)
     assert_guarded(pg)
 

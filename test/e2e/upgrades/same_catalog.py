@@ -174,6 +174,7 @@ def test_a_dump_of_a_release_restores_into_a_fresh_installation(make_server, rel
     assert new.value("SELECT target::text FROM tracked") == "t"
     old.bin = current
     update(old.restart())
-    for pg in (new, old):       # only the update extends that grant
-        pg.execute("UPDATE outbox.installation SET restored = false; GRANT EXECUTE ON ALL ROUTINES IN SCHEMA outbox TO app")
+    for pg in (new, old):       # only the update extends that grant, and a dump brings the extension's comment along
+        pg.execute("""UPDATE outbox.installation SET restored = false; GRANT EXECUTE ON ALL ROUTINES IN SCHEMA outbox TO app;
+                      COMMENT ON EXTENSION outbox_relay IS NULL""")
     assert differences(new, old) == []

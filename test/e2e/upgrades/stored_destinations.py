@@ -118,6 +118,7 @@ def test_the_default_relay_of_1_1_keeps_its_events(old, receiver):
     pg.execute("SELECT outbox.resume('default')")
     old.update()
 
+    pg.set(outbox_relay__retention="1s")
     create_webhook(pg, receiver, "a")
     emit(pg, 1)
     wait_until(lambda: pg.execute("SELECT 1 FROM outbox.slices WHERE kept_by = ARRAY['relay \"default\"']"))
