@@ -234,7 +234,7 @@ CREATE OR REPLACE VIEW outbox.webhooks AS
            coalesce(s.filtered, 0) AS filtered, coalesce(s.deferred, 0) AS deferred,
            (SELECT max(finished_at) FROM outbox.webhook_attempt AS a
              WHERE a.webhook_id = w.id AND slot BETWEEN 0 AND 99 AND error IS NOT NULL) AS last_error_at,
-           coalesce(s.replaced, 0) AS replaced
+           coalesce(s.replaced, 0) AS replaced, old_secret_until
       FROM outbox.destination_state AS w
       LEFT JOIN outbox.webhook ON webhook.webhook_id = w.id     -- the planner drops this outer join unless a query reads host
       LEFT JOIN outbox.webhook_state AS s ON s.webhook_id = w.id

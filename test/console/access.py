@@ -2,12 +2,14 @@
 
 import html
 import re
+import uuid
 from http.cookiejar import CookieJar
 from urllib.error import HTTPError
 from urllib.parse import urlencode, urlsplit
 from urllib.request import HTTPCookieProcessor, ProxyHandler, Request, build_opener
 
 import pytest
+from flask import g
 from flask.sessions import session_json_serializer
 from itsdangerous import URLSafeTimedSerializer
 
@@ -15,7 +17,7 @@ from harness import releases, sql_edition
 from harness.handlers import emit
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
-from outbox_relay.console import Settings, actions, create_app, database, events, login
+from outbox_relay.console import Settings, actions, create_app, database, events, login, once, queries
 
 
 class Client:
@@ -38,7 +40,7 @@ class Client:
         return response.status
 
     def post(self, path, **form):
-        return self.open(path, {"csrf_token": self.token, **form})
+        return self.open(path, {"csrf_token": self.token, "form_id": uuid.uuid4(), **form})
 
     def log_in(self, role, password, **more):
         self.open("/login")
@@ -46,6 +48,20 @@ class Client:
 
     def is_logged_in(self):
         return self.open("/jobs") == 200 and self.path == "/jobs"
+
+
+def seal_in(page, action):
+    """The hidden fields that tie the form to its page."""
+    return dict(re.findall(r'name="(form_id|seen)" value="(.*?)"', page.partition(f'action="{action}"')[2].partition("</form>")[0]))
+
+
+def seal_for(pg, password, endpoint, fields):
+    """Those fields for a form that no page offers."""
+    app = create_app(Settings("dbname=unused"))
+    with app.test_request_context(), database.Database(f"host=127.0.0.1 port={pg.port} dbname=postgres").connect(
+            database.Credentials("oncall", password), read_only=True) as g.connection:
+        queries.read_privileges()
+        return seal_in(f'action="" {once.seal(endpoint, fields)}', "")
 
 
 def logged_in(pg, password, dbname="postgres"):
@@ -112,7 +128,9 @@ def test_a_webhook_that_waits_for_a_pause_says_so_and_stays_paused(pg, receiver,
     client = logged_in(pg, password)
     wait_until(lambda: "outbox.webhooks</a> is paused" in client.get("/destination?kind=webhook&name=a").text)
     pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
-    assert "Nothing was changed" in client.post("/acknowledge", data={"kind": "webhook", "name": "a"}, follow_redirects=True).text
+    form = {"kind": "webhook", "name": "a"}
+    form |= seal_for(pg, password, "actions.acknowledge", form)
+    assert "Nothing was changed" in client.post("/acknowledge", data=form, follow_redirects=True).text
     assert pg.value("SELECT state FROM outbox.webhooks") == "paused"
 
 
@@ -122,7 +140,7 @@ def test_waiting_for_a_drain_ends_even_behind_a_lock(pg, receiver, password, mon
     client = logged_in(pg, password)
     with pg.connect(autocommit=False) as holder:
         holder.execute("LOCK outbox.webhook")
-        assert client.post("/drain", data={"kind": "webhook", "name": "a"}).status_code == 504
+        assert client.post("/drain", data={"kind": "webhook", "name": "a", "form_id": "1"}).status_code == 504
 
 
 def test_a_payload_that_is_not_utf8_does_not_fail_the_list(pg, password):
@@ -181,8 +199,8 @@ def test_an_action_needs_a_post_with_its_token_a_selection_and_the_privilege(pg,
     for action in ("/resend", "/discard"):
         assert operator.open(action, form) == 400 and "form has expired" in operator.text
         assert operator.open(action, form | {"csrf_token": guest.token}) == 400
-        assert operator.post(action, kind="webhook", name="a") == 400
-        assert operator.post(action, kind="webhook", name="a", event_id="") == 400
+        for unselected in ({"kind": "webhook", "name": "a"}, {"kind": "webhook", "name": "a", "event_id": ""}):
+            assert operator.post(action, **unselected, **seal_for(pg, password, f"actions.{action[1:]}", unselected)) == 400
         assert guest.post(action, **form) == 403 and "permission denied for function" in guest.text
         assert (stranger.post(action, **form), stranger.path) == (200, "/login")
     for action in ("/pause", "/resume", "/retry", "/ping", "/skip"):
@@ -198,7 +216,8 @@ def test_an_action_needs_a_post_with_its_token_a_selection_and_the_privilege(pg,
     assert pg.value("SELECT count(*) FROM outbox.dead_letters") == 1
 
     pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
-    assert operator.post("/resend", **form) == 200
+    operator.open("/dead-letters?kind=webhook&name=a")
+    assert operator.post("/resend", **form, **seal_in(operator.text, "/resend")) == 200
     assert "Resent 1 dead letter." in operator.text
     assert "Call outbox.resume_destination('webhook', 'a')" in html.unescape(operator.text)
 

@@ -9,8 +9,11 @@ from psycopg.errors import ObjectNotInPrerequisiteState
 
 from outbox_relay.admin.calls import PAUSE, RESEND, RESUME
 from outbox_relay.admin.session import Connection
+from outbox_relay.console import states
 from outbox_relay.console.database import PREPARE_TRANSACTION
+from outbox_relay.console.destinations import WEBHOOK_RELAY
 from outbox_relay.console.formats import as_uuid, counted
+from outbox_relay.console.once import acts_on
 from outbox_relay.console.queries import OF_DESTINATION, may_use, query
 
 blueprint = Blueprint("actions", __name__)
@@ -51,6 +54,7 @@ def confirm_pause() -> str:
 
 
 @blueprint.post("/pause")
+@acts_on("pause_destination", states.rest)
 def pause() -> ResponseReturnValue:
     _, notices = call(PAUSE)
     report("Paused. Its events wait until you resume it.", notices)
@@ -58,6 +62,7 @@ def pause() -> ResponseReturnValue:
 
 
 @blueprint.post("/resume")
+@acts_on("resume_destination", states.rest)
 def resume() -> ResponseReturnValue:
     _, notices = call(RESUME)
     report("Resumed.", notices)
@@ -65,6 +70,7 @@ def resume() -> ResponseReturnValue:
 
 
 @blueprint.post("/retry")
+@acts_on("retry_now", states.identity)
 def retry() -> ResponseReturnValue:
     count, notices = call("retry_now(%(kind)s, %(name)s)")
     report("The pull reads its source now." if count is None else f"Retrying {counted(count, 'event')} now.", notices, count != 0)
@@ -72,6 +78,7 @@ def retry() -> ResponseReturnValue:
 
 
 @blueprint.post("/ping")
+@acts_on("ping_webhook", states.identity)
 def ping() -> ResponseReturnValue:
     _, notices = call("ping_webhook(%(name)s)")
     report("Queued a test event of the type outbox.webhook.ping.", notices)
@@ -79,6 +86,7 @@ def ping() -> ResponseReturnValue:
 
 
 @blueprint.post("/acknowledge")
+@acts_on("resume_destination", states.losses)
 def acknowledge() -> ResponseReturnValue:
     """Resuming clears the report of lost events. It must not also end a pause that the page did not show."""
     done = query("SELECT outbox.resume_destination(kind, name) FROM outbox.destinations"
@@ -86,6 +94,14 @@ def acknowledge() -> ResponseReturnValue:
                  kind=request.form["kind"], name=request.form["name"])
     g.connection.commit()
     report("Acknowledged." if done else "Nothing was changed, because it is now paused or disabled.", [], bool(done))
+    return redirect_to("pages.destination")
+
+
+@blueprint.post("/reset")
+@acts_on("reset_stats", states.losses)
+def reset() -> ResponseReturnValue:
+    _, notices = call("reset_stats(%(name)s)")
+    report("Reset the relay's statistics.", notices)
     return redirect_to("pages.destination")
 
 
@@ -106,6 +122,7 @@ def wait_until_settled(kind: str, name: str) -> None:
 
 
 @blueprint.post("/drain")
+@acts_on("drain_destination", None)
 def drain() -> ResponseReturnValue:
     kind, name = request.form["kind"], request.form["name"]
     try:
@@ -115,7 +132,11 @@ def drain() -> ResponseReturnValue:
         return redirect_to("pages.destination")
     # A relay also counts a parked event as settled.
     parked = query("SELECT sum(parked) FROM outbox.stats() WHERE relay = %(name)s", name=name)[0]["sum"] if kind == "relay" else 0
-    if parked:
+    # The relay for webhooks settles an event when it has queued it for each webhook.
+    is_for_webhooks = (kind, name) == ("relay", WEBHOOK_RELAY)
+    if is_for_webhooks and (pending := query("SELECT sum(backlog) FROM outbox.webhooks")[0]["sum"]):
+        flash(f"Not drained: its webhooks have {counted(pending, 'pending event')}.", "warning")
+    elif parked:
         flash(f"Not drained: it has {counted(parked, 'parked event')}.", "warning")
     else:
         flash("Drained. No earlier event is still on its way.", "good")
@@ -131,6 +152,7 @@ def confirm_skip() -> str:
 
 
 @blueprint.post("/skip")
+@acts_on("skip_event", states.identity)
 def skip() -> ResponseReturnValue:
     is_skipped, notices = call("skip_event(%(kind)s, %(name)s, %(event_id)s, %(reason)s)", event_id=request.form["event_id"])
     report("Skipped the event. It becomes a dead letter." if is_skipped else "Nothing was skipped.", notices, is_skipped)
@@ -138,6 +160,7 @@ def skip() -> ResponseReturnValue:
 
 
 @blueprint.post("/resend")
+@acts_on("resend", states.dead_letters)
 def resend() -> ResponseReturnValue:
     event_id = selected_event()
     count, notices = call(RESEND, event_id=event_id)
@@ -157,6 +180,7 @@ def confirm_discard() -> str:
 
 
 @blueprint.post("/discard")
+@acts_on("discard_dead", states.identity)
 def discard() -> ResponseReturnValue:
     count, notices = call("discard_dead(%(kind)s, %(name)s, %(event_id)s, %(reason)s,"
                           " clock_timestamp() - %(seen_at)s::timestamptz)",

@@ -14,9 +14,9 @@ from flask_wtf.csrf import CSRFError, CSRFProtect
 from werkzeug.exceptions import HTTPException
 
 from outbox_relay.admin.session import has_sql_edition, version_mismatch
-from outbox_relay.console import actions, events, formats, jobs, login, pages, scheduled, webhooks
+from outbox_relay.console import actions, events, formats, jobs, login, once, pages, scheduled, webhooks
 from outbox_relay.console.database import STATEMENT_TIMEOUT, Database, Unreachable
-from outbox_relay.console.queries import may_use
+from outbox_relay.console.queries import may_use, read_privileges
 from outbox_relay.console.sessions import Sessions
 
 log = logging.getLogger(__name__)
@@ -110,7 +110,7 @@ def create_app(settings: Settings) -> Flask:
         MAX_CONTENT_LENGTH=MAX_REQUEST_SIZE)
     database = Database(settings.database)
     app.jinja_env.filters.update(formats.FILTERS)
-    app.jinja_env.globals.update(database_name=database.name, may_use=may_use)
+    app.jinja_env.globals.update(database_name=database.name, may_use=may_use, seal=once.seal)
 
     @app.before_request
     def check_host() -> None:
@@ -120,8 +120,10 @@ def create_app(settings: Settings) -> Flask:
     CSRFProtect(app)
     app.register_blueprint(login.make_blueprint(database, Sessions()))
     app.before_request(refuse_outdated_extension)       # after the login's hook, which connects
+    app.before_request(read_privileges)
     for module in (pages, events, actions, webhooks, jobs, scheduled):
         app.register_blueprint(module.blueprint)
+    once.check_routes(app)
     app.after_request(add_headers)
     app.register_error_handler(psycopg.Error, explain_database_error)
     app.register_error_handler(Unreachable, lambda error: error_page(503, "No connection", str(error)))

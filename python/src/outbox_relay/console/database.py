@@ -70,6 +70,8 @@ class Database:
                 raise Refused("PostgreSQL did not ask for a password, so the console cannot tell who you are. Give its"
                               " connections a password method in pg_hba.conf, such as scram-sha-256, instead of trust or peer.")
             connection.read_only = read_only
+            if read_only:       # a form's seal must come from the state that its page shows
+                connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
             prepare_transaction(connection)
         except BaseException:
             connection.close()

@@ -5,12 +5,13 @@ from uuid import UUID
 
 from flask import Blueprint, abort, render_template, request
 
-from outbox_relay.admin.calls import EVENT_COLUMNS, SMALL_PAYLOAD, TRACE_ENTITY, TRACE_EVENT, TRACE_ROW, TRACED_EVENTS, like_pattern
+from outbox_relay.admin.calls import EVENT_COLUMNS, SMALL_PAYLOAD, TRACE_EVENT, TRACED_EVENTS, like_pattern
 from outbox_relay.admin.session import Row
 from outbox_relay.console.changes import changes_in
 from outbox_relay.console.destinations import tracking_pulls
-from outbox_relay.console.formats import as_uuid
-from outbox_relay.console.queries import MAX_PAYLOAD, PAGE_SIZE, arguments, latest_requests, link_with, may_use, paged, query
+from outbox_relay.console.formats import as_uuid, tone
+from outbox_relay.console.queries import (MAX_PAYLOAD, PAGE_SIZE, arguments, latest_requests, link_with, may_use, page_of, paged,
+                                          query)
 
 blueprint = Blueprint("events", __name__)
 
@@ -19,6 +20,7 @@ SEARCHED_EVENTS = 100_000
 MAX_ID = 2 ** 63 - 1
 MAX_LISTED_PAYLOAD = 20_000         # characters, above which the list shows no changes
 MAX_COMPARED_PAYLOAD = 2_000_000    # and above which the event's own page shows none
+TRACE_DEPTHS = (TRACED_EVENTS, 100, 1000)       # the last is the most that the functions allow
 PERIODS = {"hour": timedelta(hours=1), "day": timedelta(days=1), "week": timedelta(days=7)}
 
 MATCHES = """
@@ -86,6 +88,15 @@ def find_event(event_id: UUID) -> Row | None:
     return found[0] if found else None
 
 
+def of_other_tenants(event: Row | None) -> list[Row]:
+    """The first few webhooks that leave this event out because of its tenant."""
+    if not event or not may_use("webhooks"):
+        return []
+    return query("""SELECT 'webhook' AS kind, name, count(*) OVER () AS total FROM outbox.webhooks
+                     WHERE workspace_id <> coalesce(%(workspace_id)s, '') OR project_id <> coalesce(%(project_id)s, '')
+                     ORDER BY name LIMIT 5""", **event)
+
+
 @blueprint.get("/event")
 def event() -> str:
     event_id = as_uuid(request.args["id"]) or abort(400, "An event ID is a UUID, such as 019b2b1c-7a3e-7f41-9d0c-2f6b8a51c3e7.")
@@ -94,8 +105,19 @@ def event() -> str:
     traces = may_use("trace_event") or not may_use("event")
     states = paged(TRACE_EVENT, id=event_id) if traces else None
     return render_template("event.html", event_id=event_id, event=logged, changes=changes_in(logged["payload"]) if logged else [],
-                           max_payload=MAX_PAYLOAD, searched=SEARCHED_EVENTS, page=states,
+                           max_payload=MAX_PAYLOAD, searched=SEARCHED_EVENTS, page=states, other_webhooks=of_other_tenants(logged),
                            requests=latest_requests("message_id = %(id)s", id=event_id))
+
+
+def trace_with_cause(function: str, **values: object) -> list[Row]:
+    """The latest events, and before them those that are not settled. While the oldest one waits, the cause can be earlier."""
+    for depth in TRACE_DEPTHS:
+        rows = query(f"SELECT * FROM outbox.{function}(%(subject)s, %(key)s, now() - %(age)s::interval, {depth})", **values)
+        logged = list(dict.fromkeys(row["event_id"] for row in rows if row["state"] != "scheduled"))
+        if len(logged) < depth or not any(tone(row["state"]) == "warning" for row in rows if row["event_id"] == logged[0]):
+            break
+    earlier = set(logged[:-TRACED_EVENTS])
+    return [row for row in rows if row["event_id"] not in earlier or tone(row["state"]) in ("warning", "bad")]
 
 
 @blueprint.get("/trace")
@@ -104,10 +126,17 @@ def trace() -> str:
     # An OID, unlike a name, needs no privilege on the table's schema.
     tables = {row["name"]: row["oid"]
               for row in query("SELECT target::text AS name, target::oid AS oid FROM outbox.rules ORDER BY 1")}
-    page = None
+    page = latest = None
     if given["key"]:
         if not given["entity"] and given["table"] not in tables:
             abort(404, "That table is not tracked. Search by entity type instead.")
-        page = paged(TRACE_ENTITY if given["entity"] else TRACE_ROW,
-                     oid=tables.get(given["table"]), age=PERIODS.get(given["period"]), **given)
-    return render_template("trace.html", tables=tables, periods=PERIODS, page=page, limit=TRACED_EVENTS, pulls=tracking_pulls())
+        function = "trace_entity" if given["entity"] else "trace_row"
+        values = {"subject": given["entity"].strip() or str(tables.get(given["table"])), "age": PERIODS.get(given["period"])}
+        # A pasted key often has spaces around it, but those of a text key can be part of it.
+        exact, trimmed = given["key"], given["key"].strip()
+        rows = [] if exact == trimmed or as_uuid(exact) else trace_with_cause(function, key=exact, **values)
+        rows = rows or trace_with_cause(function, key=trimmed, **values)
+        page, logged = page_of(rows), [row for row in rows if row["state"] != "scheduled"]
+        latest = find_event(logged[-1]["event_id"]) if logged and may_use("event") else None
+    return render_template("trace.html", tables=tables, periods=PERIODS, page=page, limit=TRACED_EVENTS, pulls=tracking_pulls(),
+                           latest=latest, other_webhooks=of_other_tenants(latest))

@@ -3,13 +3,15 @@
 import json
 from datetime import datetime, timedelta, timezone
 
-from flask import Blueprint, redirect, render_template, request, url_for
+from flask import Blueprint, abort, redirect, render_template, request, url_for
 from flask.typing import ResponseReturnValue
 
+from outbox_relay.console import states
 from outbox_relay.console.actions import call, report
 from outbox_relay.console.destinations import OWN_TABLES, WEBHOOK_RELAY, tracking_pulls
 from outbox_relay.console.forms import Invalid, filled, handle_form, patterns
-from outbox_relay.console.queries import paged, query
+from outbox_relay.console.once import Fields, acts_on
+from outbox_relay.console.queries import may_use, paged, query
 
 blueprint = Blueprint("jobs", __name__)
 
@@ -18,7 +20,11 @@ EPOCH = datetime.fromtimestamp(0, timezone.utc)
 
 @blueprint.get("/jobs")
 def jobs() -> str:
-    return render_template("jobs.html", page=paged("SELECT * FROM outbox.jobs ORDER BY state = 'running' DESC, job_id DESC"))
+    page = paged("SELECT * FROM outbox.jobs ORDER BY state = 'running' DESC, job_id DESC")
+    # A failure is no longer reported once it is dismissed, or a later job has replaced it.
+    reports_failure = any(job["state"] == "failed" for job in page.rows) and (
+        not may_use("problems") or query("SELECT 1 FROM outbox.problems() WHERE problem = 'job failed'"))
+    return render_template("jobs.html", page=page, reports_failure=reports_failure)
 
 
 def whole_number(field: str) -> int:
@@ -47,6 +53,7 @@ def period_of_event(number: int) -> dict[str, object]:
 
 
 @blueprint.route("/replay", methods=["GET", "POST"])
+@acts_on("replay", states.identity)
 def replay() -> ResponseReturnValue:
     """With the argument `number`, it sends that one event again."""
     def submit() -> ResponseReturnValue:
@@ -59,6 +66,7 @@ def replay() -> ResponseReturnValue:
 
 
 @blueprint.route("/backfill", methods=["GET", "POST"])
+@acts_on("backfill", states.identity)
 def backfill() -> ResponseReturnValue:
     def submit() -> ResponseReturnValue:
         options = common_options() | filled("where")
@@ -71,11 +79,24 @@ def backfill() -> ResponseReturnValue:
                        pulls=tracking_pulls())
 
 
+def job_state(fields: Fields) -> str | None:
+    found = query("SELECT state FROM outbox.jobs WHERE job_id = %(job)s", job=fields["job"])
+    return found[0]["state"] if found else None
+
+
 @blueprint.route("/cancel-job", methods=["GET", "POST"])
+@acts_on("cancel_job", job_state)
 def cancel() -> ResponseReturnValue:
     def submit() -> ResponseReturnValue:
         was_running, notices = call("cancel_job(%(job)s)", job=request.args["job"])
-        report("Cancelled the job." if was_running else "The job had already ended.", notices, was_running)
+        if state == "failed":
+            report("Dismissed the failure.", notices)
+        else:
+            report("Cancelled the job." if was_running else "The job had already ended. Nothing was discarded.", notices,
+                   was_running)
         return redirect(url_for(".jobs"), 303)
 
-    return handle_form("cancel_job.html", submit, job=request.args["job"])
+    state = job_state(request.args)
+    if request.method != "POST" and state not in ("running", "failed"):
+        abort(404, "No such job is running. It may have ended.")
+    return handle_form("cancel_job.html", submit, job=request.args["job"], has_failed=state == "failed")

@@ -61,7 +61,7 @@ def make_blueprint(database: Database, sessions: Sessions) -> Blueprint:
         # Pages and the plot reload themselves, which must not keep an abandoned session alive.
         g.is_refresh = request.endpoint == "pages.plot" or "X-Refresh" in request.headers
         if found := sessions.find(session.get("token", ""), is_activity=not g.is_refresh):
-            g.role, g.submitted_forms = found.credentials.role, found.submitted_forms
+            g.role, g.session = found.credentials.role, found
             try:
                 g.connection = database.connect(found.credentials, read_only=request.method != "POST")
                 return None
@@ -70,6 +70,8 @@ def make_blueprint(database: Database, sessions: Sessions) -> Blueprint:
                 flash(str(refusal), "warning")
         if g.is_refresh:
             abort(403, "Your session has ended. Reload the page to log in.")
+        if request.method == "POST":
+            flash("Your session had ended, so nothing was changed. Log in, and send the form again.", "warning")
         return redirect(url_for("login.log_in", next=request.full_path.rstrip("?") if request.method == "GET" else None), 303)
 
     @blueprint.teardown_app_request

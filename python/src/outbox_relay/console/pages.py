@@ -28,7 +28,7 @@ def overview() -> str:
     # The relay for webhooks also counts what they have lost, so the two must not be added.
     worst = query(with_status(f"""
         SELECT *, count(*) OVER () AS total, sum(backlog) OVER () AS total_backlog, sum(dead) OVER () AS total_dead,
-               max(waiting) OVER () AS longest_wait,
+               max(waiting) OVER () AS longest_wait, bool_or(reports_loss) OVER () AS any_loss,
                coalesce(sum(lost) FILTER (WHERE kind = 'relay' AND name <> %(relay)s) OVER (), 0)
                + greatest(sum(lost) FILTER (WHERE kind = 'webhook') OVER (),
                           sum(lost) FILTER (WHERE kind = 'relay' AND name = %(relay)s) OVER (), 0) AS total_lost

@@ -35,9 +35,18 @@ def query(sql: str, **values: object) -> list[Row]:
     return connection.execute(sql, values).fetchall()
 
 
+def page_number() -> int:
+    return min(max(request.args.get("page", 1, type=int), 1), MAX_PAGE)
+
+
+def page_of(rows: list[Row]) -> Page:
+    end = page_number() * PAGE_SIZE
+    return Page(rows[end - PAGE_SIZE:end], page_number(), len(rows) > end)
+
+
 def paged(sql: str, size: int = PAGE_SIZE, /, **values: object) -> Page:
     """One row more than fits tells whether there is a next page, which is cheaper than counting."""
-    number = min(max(request.args.get("page", 1, type=int), 1), MAX_PAGE)
+    number = page_number()
     rows = query(f"{sql} LIMIT %(limit)s OFFSET %(offset)s", limit=size + 1, offset=(number - 1) * size, **values)
     return Page(rows[:size], number, len(rows) > size)
 
@@ -48,9 +57,12 @@ def arguments(*names: str) -> dict[str, str]:
 
 def may_use(name: str) -> bool:
     """Whether the role may call this function, or read this view, of the schema outbox. It decides only what a page offers."""
-    if "privileges" not in g:
-        g.privileges = {row["name"] for row in query(PRIVILEGES)}
     return name in g.privileges
+
+
+def read_privileges() -> None:
+    if "connection" in g:
+        g.privileges = {row["name"] for row in query(PRIVILEGES)}
 
 
 def latest_requests(condition: str, **values: object) -> list[Row]:

@@ -1,9 +1,12 @@
 """The events that wait for their time."""
 
-from flask import Blueprint, abort, redirect, render_template, request, url_for
+from flask import Blueprint, abort, g, redirect, render_template, request, url_for
 from flask.typing import ResponseReturnValue
+from psycopg import IsolationLevel
 
 from outbox_relay.console.actions import call, report
+from outbox_relay.console.database import prepare_transaction
+from outbox_relay.console.once import Fields, acts_on
 from outbox_relay.console.queries import MAX_PAYLOAD, arguments, may_use, paged, query
 
 blueprint = Blueprint("scheduled", __name__)
@@ -35,7 +38,18 @@ def event() -> str:
     return render_template("scheduled_event.html", event=found[0], max_payload=MAX_PAYLOAD)
 
 
+def event_of_key(fields: Fields) -> object:
+    if request.method == "POST":
+        # The application can replace the event between this query and the call, which must then fail.
+        g.connection.rollback()
+        g.connection.isolation_level = IsolationLevel.REPEATABLE_READ
+        prepare_transaction(g.connection)
+    return query("SELECT event_id, deliver_at::text, hashtextextended(payload::text, 0) FROM outbox.scheduled"
+                 " WHERE key = %(key)s", key=fields["key"])
+
+
 @blueprint.post("/unschedule")
+@acts_on("unschedule", event_of_key)
 def cancel() -> ResponseReturnValue:
     is_cancelled, notices = call("unschedule(%(key)s)", key=request.form["key"])
     report("Cancelled the event." if is_cancelled else "The event had already been released or cancelled.", notices, is_cancelled)

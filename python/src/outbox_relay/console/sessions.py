@@ -3,15 +3,34 @@
 import secrets
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from outbox_relay.console.database import Credentials
 
 IDLE_LIMIT = 30 * 60        # seconds
 AGE_LIMIT = 12 * 3600
+RESULT_LIMIT = 5 * 60       # a form's response can contain a secret
 MAX_SESSIONS = 200
 MAX_SESSIONS_PER_ROLE = 20  # so that one role cannot log everybody else out
+
+
+@dataclass(frozen=True, repr=False)
+class Result:
+    body: bytes
+    status: int
+    headers: list[tuple[str, str]]
+    messages: list[tuple[str, str]]
+
+
+@dataclass
+class Submission:
+    """A form that was sent. It is remembered for as long as its session, and its result for RESULT_LIMIT."""
+    sent: float
+    values: str | None = None
+    result: Result | None = None
+    lock: threading.Lock = field(default_factory=threading.Lock)
 
 
 @dataclass
@@ -19,7 +38,14 @@ class Session:
     credentials: Credentials
     started: float
     used: float
-    submitted_forms: set[str] = field(default_factory=set)     # of those that a reload must not repeat
+    submissions: dict[str, Submission] = field(default_factory=dict)
+
+    @contextmanager
+    def submission(self, form_id: str) -> Iterator[Submission]:
+        """Waits for any other request with this form."""
+        found = self.submissions.setdefault(form_id, Submission(self.used))
+        with found.lock:
+            yield found
 
 
 class Sessions:
@@ -60,3 +86,7 @@ class Sessions:
         now = self._clock()
         self._by_token = {token: each for token, each in self._by_token.items()
                           if now - each.used < IDLE_LIMIT and now - each.started < AGE_LIMIT}
+        for session in self._by_token.values():
+            for submission in list(session.submissions.values()):
+                if now - submission.sent >= RESULT_LIMIT:
+                    submission.result = None

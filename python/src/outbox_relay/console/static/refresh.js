@@ -6,6 +6,10 @@
 const INTERVAL = 3000; // milliseconds
 // After a slow page, it waits this many times as long, so that an open tab keeps the database busy for 10% of the time at most.
 const REST_FACTOR = 9;
+const DOUBLE_CLICK = 20_000; // milliseconds, which outlast the slowest action
+
+let submittedAt = 0;
+document.addEventListener("submit", () => (submittedAt = Date.now()));
 
 /**
  * An element is reused only for one with the same key. A focused button thus never comes to stand for another event.
@@ -59,6 +63,8 @@ async function refresh(live) {
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
   const fresh = page.getElementById("live");
   if (!response.ok || !fresh) throw new Error(page.querySelector("main p")?.textContent ?? `HTTP status ${response.status}`);
+  // The second half of a double click must send the same form ID as the first.
+  if (Date.now() - submittedAt < DOUBLE_CLICK) return;
   const focused = document.activeElement;
   update(live, fresh);
   if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true });
