@@ -6,6 +6,7 @@
 #include "log/causation.hpp"
 #include "pg/attempt.hpp"
 #include "pg/encoding.hpp"
+#include "pg/temporary_memory.hpp"
 #include "pg/text_view.hpp"
 #include "relay/store/parked_table.hpp"
 
@@ -107,6 +108,30 @@ InboxItem dead_letter_of(const transport::Incoming &message, const char *error, 
             .raw = raw_message(message)};
 }
 
+Decoded decode_in_current_memory(const transport::Incoming &received, const InboxOptions &options)
+{
+    const transport::Incoming message = with_storable_text(received);
+    Decoded decoded;
+    std::vector<DecodedEvent> events;
+    bool is_parsed = false;
+    const auto read = [&] {
+        if (message.lacks_properties)
+            refuse_message("the message's AMQP properties are invalid, or larger than 1 MB");
+        std::string text = text_of_body(message);
+        decoded.size = text.size();
+        const ParsedBody body(std::move(text));
+        is_parsed = true;
+        events = events_of(message, body, options);
+    };
+    if (const ErrorData *error = pg::call([&] { return pg::attempt([&] { pg::entry(read); }); }))
+        decoded.items.push_back(dead_letter_of(message, error->message, is_parsed));
+    std::size_t envelopes = 0;
+    for (DecodedEvent &event : events)
+        envelopes += decoded.items.emplace_back(item_of(event, options)).envelope.size();
+    decoded.size = std::max(decoded.size, envelopes);
+    return decoded;
+}
+
 } // namespace
 
 transport::Incoming restored(const RawMessage &stored)
@@ -130,25 +155,9 @@ transport::Incoming restored(const RawMessage &stored)
     return message;
 }
 
-std::vector<InboxItem> decode(const transport::Incoming &received, const InboxOptions &options)
+Decoded decode(const transport::Incoming &message, const InboxOptions &options)
 {
-    const transport::Incoming message = with_storable_text(received);
-    std::vector<DecodedEvent> events;
-    bool is_parsed = false;
-    const auto read = [&] {
-        if (message.lacks_properties)
-            refuse_message("the message's AMQP properties are invalid, or larger than 1 MB");
-        const ParsedBody body(text_of_body(message));
-        is_parsed = true;
-        events = events_of(message, body, options);
-    };
-    if (const ErrorData *error = pg::call([&] { return pg::attempt([&] { pg::entry(read); }); }))
-        return {dead_letter_of(message, error->message, is_parsed)};
-    std::vector<InboxItem> items;
-    items.reserve(events.size());
-    for (DecodedEvent &event : events)
-        items.push_back(item_of(event, options));
-    return items;
+    return pg::in_temporary_memory([&] { return decode_in_current_memory(message, options); });
 }
 
 } // namespace outbox::inbox

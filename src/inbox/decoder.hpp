@@ -35,7 +35,11 @@ struct InboxItem {
 // The message of a dead letter, for another attempt.
 transport::Incoming restored(const RawMessage &stored);
 
-// Returns at least one item.
-std::vector<InboxItem> decode(const transport::Incoming &message, const InboxOptions &options);
+struct Decoded {
+    std::vector<InboxItem> items; // at least one
+    std::size_t size = 0;         // of the decompressed body, or of the envelopes if they are larger
+};
+
+Decoded decode(const transport::Incoming &message, const InboxOptions &options);
 
 } // namespace outbox::inbox

@@ -78,10 +78,16 @@ std::string in_database_encoding(std::string_view body, const std::string &label
     }));
 }
 
-// Of the numbers outside of strings. It need not be right for text that is no JSON.
-double sum_of_exponents(std::string_view json)
+struct Extent {
+    double exponents = 0; // their sum
+    int depth = 0;
+};
+
+// It need not be right for text that is no JSON.
+Extent extent_of(std::string_view json)
 {
-    double sum = 0;
+    Extent extent;
+    int depth = 0;
     bool is_in_string = false;
     for (std::size_t at = 0; at < json.size(); ++at) {
         if (json[at] == '\\') {
@@ -92,10 +98,13 @@ double sum_of_exponents(std::string_view json)
             const std::string_view rest = json.substr(std::min(json.find_first_not_of("+-", at + 1), json.size()));
             std::uint32_t exponent = 0; // the parser refuses a larger one
             std::from_chars(rest.data(), rest.data() + rest.size(), exponent);
-            sum += exponent;
+            extent.exponents += exponent;
+        } else if (!is_in_string) {
+            depth += (json[at] == '[' || json[at] == '{') - (json[at] == ']' || json[at] == '}');
+            extent.depth = std::max(extent.depth, depth);
         }
     }
-    return sum;
+    return extent;
 }
 
 } // namespace
@@ -117,19 +126,27 @@ std::string text_of_body(const transport::Incoming &message)
 {
     // Parsing takes about 150 bytes per value, and a million values compress to a few kilobytes.
     constexpr std::ptrdiff_t max_compressed_values = 300'000;
+    // The parser's own limit is the stack, so a body that it has just accepted could still be too deep to be parked.
+    constexpr int max_nesting = 1000;
     constexpr std::size_t spare_digits = 1'000'000;
     constexpr std::size_t digits_per_byte = 100;
     if (message.oversized())
-        refuse_message("message of " + std::to_string(message.size) + " bytes exceeds outbox_relay.max_message_size");
+        refuse_message("message of " + std::to_string(message.size) +
+                       " bytes exceeded outbox_relay.max_message_size when it arrived, so only its start is kept; if "
+                       "the queue has a dead-letter exchange, send it again from there");
     const std::size_t max_size = pg::settings::kilobytes(pg::settings::max_message_size);
     const bool compressed = is_compressed(message.body);
     const std::string plain = compressed ? inflated(message.body, max_size) : "";
     if (std::ranges::count(plain, ',') > max_compressed_values)
-        refuse_message("decompressed message has more than " + std::to_string(max_compressed_values) + " values");
+        refuse_message("decompressed message has more than " + std::to_string(max_compressed_values) +
+                       " values or commas");
     std::string text =
         in_database_encoding(compressed ? plain : message.body, message.content_encoding + " " + message.content_type);
+    const Extent extent = extent_of(text);
+    if (extent.depth > max_nesting)
+        refuse_message("message is nested more than " + std::to_string(max_nesting) + " levels deep");
     // jsonb prints 1e131071 with all its digits.
-    if (sum_of_exponents(text) > static_cast<double>(spare_digits + std::min(digits_per_byte * text.size(), max_size)))
+    if (extent.exponents > static_cast<double>(spare_digits + std::min(digits_per_byte * text.size(), max_size)))
         refuse_message("message has numbers with too many digits");
     return text;
 }

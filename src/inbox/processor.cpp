@@ -95,8 +95,9 @@ void InboxProcessor::accept(std::vector<transport::Incoming> &messages)
         // An event can be far larger than its message.
         const std::size_t limit = pg::settings::kilobytes(pg::settings::batch_bytes);
         for (std::size_t bytes = 0; next != messages.end() && bytes < limit; ++next) {
-            for (InboxItem &item : decode(*next, options_))
-                bytes += items.emplace_back(std::move(item)).envelope.size();
+            Decoded decoded = decode(*next, options_);
+            bytes += decoded.size;
+            std::ranges::move(decoded.items, std::back_inserter(items));
             items.back().receipt = {next->tag, next->is_incomplete()};
         }
     });
@@ -254,7 +255,7 @@ void InboxProcessor::retry_next()
         if (!due)
             return;
         if (due->item.kind == Kind::invalid) { // redriven: the options may fit now
-            const std::vector<InboxItem> items = decode(restored(due->item.raw), options_);
+            const std::vector<InboxItem> items = decode(restored(due->item.raw), options_).items;
             if (items.front().failure)
                 return parked_changed(store_.charge(due->row, {}, *items.front().failure));
             store(items, plan(items, false));

@@ -1,4 +1,5 @@
 #include "pg/option_limits.hpp"
+#include "pg/temporary_memory.hpp"
 #include "pg/typed_query.hpp"
 
 extern "C" {
@@ -153,19 +154,6 @@ std::vector<Row> rows_of(const RawResult &raw)
             if (const char *value = raw.values[row * raw.columns + column])
                 rows[row][column] = value;
     return rows;
-}
-
-// Frees what a statement has allocated, because a transaction may run thousands. After an error, the abort does that.
-template <typename F>
-auto in_temporary_memory(F &&body)
-{
-    MemoryContext memory =
-        call([] { return AllocSetContextCreate(CurrentMemoryContext, "outbox query", ALLOCSET_DEFAULT_SIZES); });
-    MemoryContext caller = MemoryContextSwitchTo(memory);
-    auto result = body();
-    MemoryContextSwitchTo(caller);
-    MemoryContextDelete(memory);
-    return result;
 }
 
 } // namespace

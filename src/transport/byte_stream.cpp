@@ -78,6 +78,7 @@ class TlsStream final : public PlainStream {
 
     std::size_t read(std::span<char> buffer) override
     {
+        ERR_clear_error(); // other code in this process, such as pgcrypto, can leave errors that would count as ours
         const std::size_t count = checked(SSL_read(ssl_.get(), buffer.data(), static_cast<int>(buffer.size())));
         if (count > 0)
             hint_.clear();
@@ -85,6 +86,7 @@ class TlsStream final : public PlainStream {
     }
     std::size_t write(std::span<const char> bytes) override
     {
+        ERR_clear_error();
         return checked(SSL_write(ssl_.get(), bytes.data(), static_cast<int>(bytes.size())));
     }
 
