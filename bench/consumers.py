@@ -115,7 +115,8 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
         results = [(*measure(ours, EVENTS), measure(baseline, EVENTS)[0]) for _ in range(rounds)]
         seconds, memory, cpu, reference = (median(column) for column in zip(*results))
         print(f"| {name} | {EVENTS / seconds:,.0f} | {other} | {EVENTS / reference:,.0f} | {reference / seconds:.2f} |"
-              f" {cpu / EVENTS * 1e6:.0f} µs | {memory / 2**20:.0f} MB | {measure(ours, 10 * EVENTS)[1] / 2**20:.0f} MB |", flush=True)
+              f" {cpu / EVENTS * 1e6:.0f} µs | {memory / 2**20:.0f} MB | {measure(ours, 10 * EVENTS)[1] / 2**20:.0f} MB |",
+              flush=True)
     pg.set(fsync="off")
     disconnect(pg)
     pg.execute("""SELECT outbox.alter_relay('default', '{"event_types": null}'); DROP TABLE bench_event, audit, seen""")

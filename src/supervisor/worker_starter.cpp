@@ -175,7 +175,7 @@ void WorkerStarter::make_room(const Census &census, Time now)
 }
 
 // `wanted` is the number of processes that are missing. Workers that were just asked count toward it.
-void WorkerStarter::ask_to_yield(const Census &census, int wanted, Time now) const
+void WorkerStarter::ask_to_yield(const Census &census, int wanted, Time now)
 {
     std::vector<RunningWorker> candidates;
     for (std::size_t i = 0; i < census.running.size(); ++i) {

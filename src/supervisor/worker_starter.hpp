@@ -39,7 +39,7 @@ class WorkerStarter {
     Census take_census(Clock::time_point now) const;
     void start_waiting_workers(Census &census) const;
     void make_room(const Census &census, Clock::time_point now);
-    void ask_to_yield(const Census &census, int wanted, Clock::time_point now) const;
+    static void ask_to_yield(const Census &census, int wanted, Clock::time_point now);
     Clock::time_point next_check(const Census &census, Clock::time_point now) const;
     void warn_of_shortage(Clock::time_point now);
 

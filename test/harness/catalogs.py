@@ -16,7 +16,8 @@ INITIAL_ROWS = """SELECT slice::text, writing FROM outbox.slice
 def catalog(pg):
     """For pg_upgrade, pg_dump describes the members of an extension too, with their privileges and comments."""
     statements = INCIDENTAL.sub("", pg.run_client("pg_dump", "--binary-upgrade", "--schema-only")).split(";\n")
-    return {*(statement for statement in statements if "outbox" in statement), *pg.execute(DUMPED_TABLES), *pg.execute(INITIAL_ROWS)}
+    return {*(statement for statement in statements if "outbox" in statement), *pg.execute(DUMPED_TABLES),
+            *pg.execute(INITIAL_ROWS)}
 
 
 def differences(one, other):

@@ -55,7 +55,8 @@ def script_of(version):
 
 @cache
 def symbols_of_today():
-    return {symbol for path in build.SOURCE.glob("sql/extension/*.sql") for symbol in C_SYMBOL.findall(path.read_text(encoding="utf-8"))}
+    return {symbol for path in build.SOURCE.glob("sql/extension/*.sql")
+            for symbol in C_SYMBOL.findall(path.read_text(encoding="utf-8"))}
 
 
 def install_catalog(pg, version, dbname="postgres", owner="postgres"):
@@ -77,7 +78,8 @@ def install_catalog(pg, version, dbname="postgres", owner="postgres"):
     with pg.connect(dbname, owner) as session, session.transaction():
         session.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")
         session.execute("""
-            UPDATE pg_proc AS p SET prosrc = split_part(setting, '=', 2), proconfig = nullif(array_remove(p.proconfig, setting), '{}')
+            UPDATE pg_proc AS p SET prosrc = split_part(setting, '=', 2),
+                                    proconfig = nullif(array_remove(p.proconfig, setting), '{}')
               FROM pg_proc AS same, unnest(same.proconfig) AS setting
              WHERE same.oid = p.oid AND starts_with(setting, 'outbox_test.symbol=')""")
     return pg

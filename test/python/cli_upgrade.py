@@ -171,13 +171,15 @@ def test_the_sources_of_credentials_are_listed(command, make_server):
         session.execute("""CREATE SERVER mq FOREIGN DATA WRAPPER outbox_relay OPTIONS (host '127.0.0.1', port '1');
                            CREATE USER MAPPING FOR PUBLIC SERVER mq OPTIONS (credentials_file '/hunter2')""")
     (result,) = command.json("upgrade", "--check", "-d", "app", code=7)
-    assert {name for name, _ in listed(result, "credentials")} == {"outbox_relay.credentials_command", 'credentials_file of server "mq"'}
+    assert {name for name, _ in listed(result, "credentials")} == {"outbox_relay.credentials_command",
+                                                                   'credentials_file of server "mq"'}
     assert "hunter2" not in str(result)
 
 
 def test_a_database_that_is_newer_than_the_server_is_not_told_to_update(command, resting):
     resting.execute("CREATE DATABASE app")
-    resting.execute("CREATE EXTENSION outbox_relay; UPDATE pg_extension SET extversion = '99.0' WHERE extname = 'outbox_relay'", dbname="app")
+    resting.execute("CREATE EXTENSION outbox_relay; UPDATE pg_extension SET extversion = '99.0' WHERE extname = 'outbox_relay'",
+                    dbname="app")
     assert "Install version 99.0 on the server" in command.error("pause", "*", "-d", "app")
     assert "Install version 99.0 on the server" in command("status", "-d", "app", code=5)
 

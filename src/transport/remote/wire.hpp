@@ -151,10 +151,10 @@ class Decoder {
         time = std::chrono::steady_clock::time_point(next<std::chrono::steady_clock::duration>());
     }
 
-    template <typename Item, std::size_t count>
-    void get(std::array<Item, count> &items)
+    template <typename Item, std::size_t Count>
+    void get(std::array<Item, Count> &items)
     {
-        require_valid(next<Length>() == count);
+        require_valid(next<Length>() == Count);
         for (Item &item : items)
             get(item);
     }

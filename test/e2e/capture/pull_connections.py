@@ -169,7 +169,8 @@ def test_a_reply_that_ends_in_a_large_tls_record_is_read_to_its_end(pg, source):
         import_tables(pg, source.port, pooler=proxy.port)
         adopt(pg)
         for events in (11, 7, 3):
-            source.execute("INSERT INTO outbox (event_type, payload) SELECT 't', to_jsonb(repeat('x', 4000)) FROM generate_series(1, %s)",
+            source.execute("INSERT INTO outbox (event_type, payload) SELECT 't', to_jsonb(repeat('x', 4000))"
+                           " FROM generate_series(1, %s)",
                            (events,))
             wait_drained(source, 20)
         wait_pull(pg, "(pulled, errors) = (21, 0)")

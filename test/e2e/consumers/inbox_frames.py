@@ -104,8 +104,8 @@ UNREADABLE = [lambda rng, header: with_table(header, long_text(rng.randrange(1_1
 # The connection cannot go on after these.
 BROKEN = [lambda rng, header: frame(HEADER, header[7:rng.randrange(7, 19)]),
           lambda rng, header: frame(METHOD, b"\0\x3c\0"[:rng.randrange(4)]),
-          lambda rng, header: frame(METHOD, b"\0\x32\0\x0a\0\0\0\0" + struct.pack(">I", len(table := nested(rng.choice((1500, 25_000)), b"A")))
-                                    + table[:-1]),
+          lambda rng, header: frame(METHOD, b"\0\x32\0\x0a\0\0\0\0"
+                                    + struct.pack(">I", len(table := nested(rng.choice((1500, 25_000)), b"A"))) + table[:-1]),
           lambda rng, header: header + frame(BODY, bytes(rng.choice((200_000, 2_000_000)))),
           lambda rng, header: header + header,
           lambda rng, header: header[:rng.randrange(8, len(header))] + rng.randbytes(len(header)),

@@ -132,7 +132,8 @@ def test_a_token_server_may_want_the_credentials_in_the_body_and_further_paramet
     assert [request.body for request in tokens.requests] == [form] + [form + b"&client_id=me&client_secret=a%2B%2F%3D"] * 2
     alter_webhook(pg, "w", auth=auth | {"parameters": {"api_key": "Hx2Q9"}})
     emit(pg, 1)
-    assert token_errors(pg) == ["HTTP status 400, invalid_request; with the credentials in the body: HTTP status 401, invalid_client"]
+    assert token_errors(pg) == [
+        "HTTP status 400, invalid_request; with the credentials in the body: HTTP status 401, invalid_client"]
 
 
 def test_a_bearer_token_may_have_another_name(pg, receiver, tokens):
@@ -212,7 +213,8 @@ def test_the_update_repairs_the_stored_pem_that_a_release_accepted(make_server, 
     intact = [str, lambda text: "\ufeff" + text.replace("\n", "\r\n"), "# Café\n\n{}\nsubject=a\n".format,
               lambda text: text + indent(text, "// ")]
     damaged = [lambda text: indent(text, "  "), lambda text: indent(text, "\xa0"), '"{}"'.format, lambda text: f"'{text.strip()}'",
-               lambda text: text.replace("-\n-", "--"), lambda text: text.replace("\n", "\r"), lambda text: text.replace("\n", "\n \n"),
+               lambda text: text.replace("-\n-", "--"), lambda text: text.replace("\n", "\r"),
+               lambda text: text.replace("\n", "\n \n"),
                lambda text: text.replace("-----END", "\n-----END"), lambda text: text.replace("\nMI", "\nM\u200bI")]
     with closing(Receiver(own)) as receiver:
         receiver.socket.context.load_verify_locations(authority.ca_file)

@@ -121,7 +121,8 @@ def test_a_truncation_needs_no_item_but_fails_with_a_failed_one(brokerless, rece
 
 
 def test_a_request_without_items_fails_only_with_a_failure_in_either_member(brokerless, receiver):
-    good = ["OK", '{"message": "\\ud800", "errors": false}', '{"deleted": 0}', '{"id": 1, "items": [{"sku": "a"}, {"status": "shipped"}, {"status": 3}]}',
+    good = ["OK", '{"message": "\\ud800", "errors": false}', '{"deleted": 0}',
+            '{"id": 1, "items": [{"sku": "a"}, {"status": "shipped"}, {"status": 3}]}',
             '{"errors": false, "items": [1, 2]}', '{"items": [{"status": 200}]}']
     conflicts = ['{"items": [{"status": 409}]}', '{"errors": true, "items": [{"delete_by_query": {"status": 409}}]}']
     missing = ['{"errors": true, "items": [{"status": 404}]}']

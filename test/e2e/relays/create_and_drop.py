@@ -57,7 +57,8 @@ def test_a_file_that_configures_or_drops_the_relay_default_gets_no_advice_to_dro
     pg.execute("SELECT outbox.alter_relay('default', '{}')")
     for default, is_advised in ({"default": {}}, True), ({"default": {"exchange": "app"}}, False), ({}, False):
         config = {"relays": {"audit": {"consumer": "postgres"}, **default}}
-        said = roles.notices(pg, "postgres", "SELECT outbox.apply_config(%s, dry_run => true, prune => true)", (json.dumps(config),))
+        said = roles.notices(pg, "postgres", "SELECT outbox.apply_config(%s, dry_run => true, prune => true)",
+                             (json.dumps(config),))
         assert any("drop_relay" in (notice.hint or "") for notice in said) == is_advised, default
 
 

@@ -82,7 +82,8 @@ def workers(pg):
 @pytest.mark.core
 def test_writes_make_events_which_wait_for_the_update(stage, release):
     pg = stage.pg.restart()
-    pg.execute("INSERT INTO account VALUES (1, 'Ada', 'secret'); SELECT outbox.emit('thing.seen', '{}', event_id => gen_random_uuid())")
+    pg.execute("INSERT INTO account VALUES (1, 'Ada', 'secret');"
+               " SELECT outbox.emit('thing.seen', '{}', event_id => gen_random_uuid())")
     pg.execute("SELECT outbox.capture_off('a test'); UPDATE account SET name = 'Eve'")
     pg.execute("TRUNCATE account")
     expected = ["account.created", "thing.seen", "outbox.uncaptured", "account.truncated"]

@@ -23,7 +23,8 @@ APPLICATION = """
     GRANT SELECT, INSERT ON account, lanes TO app;
 """
 
-STORED = ("SELECT tgrelid::regclass::text, tgname, tgenabled, tgargs FROM pg_trigger WHERE tgfoid = 'outbox.capture'::regproc ORDER BY 1, 2",
+STORED = ("SELECT tgrelid::regclass::text, tgname, tgenabled, tgargs FROM pg_trigger"
+          " WHERE tgfoid = 'outbox.capture'::regproc ORDER BY 1, 2",
           "SELECT relay_id, name, options, paused, log_id FROM outbox.relay ORDER BY 1",
           "SELECT id, event_id, payload::text, state, reason FROM outbox.parked ORDER BY 1")
 

@@ -59,10 +59,12 @@ def test_every_grant_is_still_dumped_after_an_update(install, release):
 @pytest.mark.parametrize("release, extends", [("1.4", False), ("1.5", True)])
 def test_the_purposes_of_a_role_cover_the_new_objects_also_in_a_dump(install, release, extends):
     pg = install(release)
-    pg.execute("CREATE ROLE backup LOGIN; CREATE ROLE partial; CREATE ROLE admin LOGIN; GRANT USAGE ON SCHEMA outbox TO backup, admin")
+    pg.execute("CREATE ROLE backup LOGIN; CREATE ROLE partial; CREATE ROLE admin LOGIN")
+    pg.execute("GRANT USAGE ON SCHEMA outbox TO backup, admin")
     tables = ", ".join(table for table, _ in pg.execute(DUMPED_TABLES))
     pg.execute(f"""GRANT SELECT ON {tables} TO backup, partial; REVOKE SELECT ON outbox.webhook FROM partial;
-                   GRANT SELECT ON ALL TABLES IN SCHEMA outbox TO admin; GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO admin""")
+                   GRANT SELECT ON ALL TABLES IN SCHEMA outbox TO admin;
+                   GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO admin""")
     update(pg)
     dump = pg.run_client("pg_dump", "--schema-only")
     assert ("GRANT SELECT ON TABLE outbox.declared_queue TO backup;" in dump) == extends
@@ -147,7 +149,8 @@ CONFIGURATION = {
 }
 
 
-@pytest.mark.parametrize("release, is_real", [(LATEST, False), *(pytest.param(each, True, marks=pytest.mark.long) for each in RELEASES)])
+@pytest.mark.parametrize("release, is_real",
+                         [(LATEST, False), *(pytest.param(each, True, marks=pytest.mark.long) for each in RELEASES)])
 def test_a_dump_of_a_release_restores_into_a_fresh_installation(make_server, release, is_real):
     old = make_server(outbox_relay__databases="none")
     current, content = old.bin, ADMINISTRATION + "".join(sql for version, sql in CONFIGURATION.items() if version <= release)

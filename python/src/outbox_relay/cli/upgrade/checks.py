@@ -121,7 +121,8 @@ CREDENTIALS = """
             UNION
             SELECT format('%%s of server "%%s"', option_name, srvname)
               FROM pg_user_mapping JOIN pg_foreign_server AS s ON s.oid = umserver, pg_options_to_table(umoptions)
-             WHERE option_name ~ '^credentials_' AND ('pg_foreign_data_wrapper'::regclass, srvfdw) IN (TABLE members)) AS s (source)"""
+             WHERE option_name ~ '^credentials_'
+               AND ('pg_foreign_data_wrapper'::regclass, srvfdw) IN (TABLE members)) AS s (source)"""
 
 CHECKS = (
     Check("2.0", "dependent objects",
