@@ -67,7 +67,7 @@ def test_bad_messages_become_dead_letters_and_nothing_is_lost(stage, pg, publish
     wait_inbox(pg, "(dead, handled) = (8, 1)")
     dead = pg.execute("SELECT body, last_error FROM outbox.inbox_parked ORDER BY id")
     assert [body for body, _ in dead[:6]] == malformed
-    assert "2000000 bytes exceeds" in dead[6][1] and "no ID" in dead[7][1]
+    assert "2000000 bytes exceeded" in dead[6][1] and "no ID" in dead[7][1]
     wait_until(lambda: stage.broker.depth("in.dlq") == 1)
     pg.execute("""SELECT outbox.alter_inbox('in', '{"id_path": "uuid"}'), outbox.resend('inbox', 'in')""")
     assert_exact(pg, 2)
