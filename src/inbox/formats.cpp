@@ -375,7 +375,7 @@ DecodedEvent Reading::event(std::size_t place) const
     if (options_.include_headers)
         draft.envelope.add("headers", !is_carried ? headers_json(message_) : carried.text() ? carried.json() : "{}");
     const Value sent_id = is_carried ? carried["outbox-message-id"].text() : header("outbox-message-id");
-    const std::string id = either(sent_id, either(given_id, draft.event_id)).value();
+    const std::string id = either(unless_empty(sent_id), either(given_id, draft.event_id)).value();
     const Value named_key = either(given_key, draft.partition_key);
     DecodedEvent event{draft.id_scope ? *draft.id_scope + " " + id : id,
                        draft.envelope.take(),

@@ -76,6 +76,8 @@ class Messages:
 def expected_rows(pg, queue, messages, options):
     """What release 1.6 made of the messages: (message_id, event, what identifies the key, depth), or the error."""
     script = releases.file_of("1.6", "sql/extension/46_inbox_formats.sql")
+    # It took an empty outbox-message-id for an ID, and so dropped each further such message as a duplicate.
+    script = script.replace("coalesce(message_id, given_id", "coalesce(nullif(message_id, ''), given_id")
     pg.execute("CREATE SCHEMA old;" + script[script.index("-- Compression is recognized"):].replace("outbox.", "old.")
                .replace("old_relay.", "outbox_relay."))
     rows, seen = [], set()
