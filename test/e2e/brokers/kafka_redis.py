@@ -63,7 +63,7 @@ def test_tls_checks_the_authority_and_the_name(pg, protocol):
         with start(pg, protocol, authority.issue(name[:2], name), authority.ca_file) as destination:
             destination.attach(pg, options | wrong)
             pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('x', 500000))) FROM generate_series(1, 5)")
-            wait_relay(pg, "last_error ~ 'certificate verify failed' AND confirmed = 0")
+            wait_relay(pg, "last_error ~ 'certificate (verify failed|was not accepted)' AND confirmed = 0")
             pg.execute(f"ALTER SERVER d OPTIONS (ADD {fix})")
             wait_relay(pg, "confirmed = 5")
             assert [len(json.loads(record.body)["payload"]) for record in destination.read("events")] == [500000] * 5

@@ -190,6 +190,7 @@ def test_a_full_dump_keeps_the_choice(make_server, version, is_protected):
     pg.run_client("pg_restore", "--exit-on-error", "-d", "copy", pg.directory / "dump")
     assert len(pg.execute("TABLE outbox.restore_protection", dbname="copy")) == is_protected
     if is_protected:        # a script of pg_dump that finds the extension installed
+        releases.update(pg)
         pg.execute("SET check_function_bodies = off; SET row_security = off; SET search_path = '';"
                    " CREATE EXTENSION IF NOT EXISTS outbox_relay")
         assert pg.execute("TABLE outbox.restore_protection")
