@@ -7,6 +7,7 @@
 #include "capture/json/jsonb_text.hpp"
 #include "capture/json/leaf_types.hpp"
 #include "capture/json/mask.hpp"
+#include "capture/json/nested_numbers.hpp"
 #include "log/uuid_text.hpp"
 #include "pg/attempt.hpp"
 
@@ -247,6 +248,8 @@ ValueFormat number_as_string(ValueFormat format)
         format.format = Format::int8_string;
     else if (format.format == Format::numeric)
         format.format = Format::numeric_string;
+    else if (format.format == Format::other && has_nested_numbers(get_fn_expr_argtype(format.to_json, 0)))
+        format.format = Format::nested_strings;
     return format;
 }
 
@@ -265,6 +268,8 @@ void write_json(StringInfo out, const ValueFormat &format, Datum value)
         return append_text(out, DatumGetTextPP(value));
     case Format::other:
         return append_text(out, call_to_json(format, value));
+    case Format::nested_strings:
+        return write_nested_numbers(out, get_fn_expr_argtype(format.to_json, 0), value);
     case Format::uuid:
     case Format::date:
     case Format::timestamp:

@@ -27,6 +27,7 @@ enum class Format : std::uint8_t {
     other,          // the server's to_json()
     int8_string,    // numbers as JSON strings
     numeric_string, //
+    nested_strings, // an array or composite value with such numbers
     hidden,         // null, whatever the value is
     redacted,       // a constant string
     sha256,         // a salted hash of the value's text
