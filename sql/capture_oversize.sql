@@ -7,7 +7,7 @@ CREATE SCHEMA oversize;
 SET search_path = oversize;
 CREATE VIEW written AS SELECT event_type AS type, entity_id, workspace_id, payload FROM outbox.event WHERE id > :start ORDER BY id;
 
--- Truncated by default: identity and context stay, and the size that it would have had is told.
+-- Truncated by default: the largest values are left out and named, and the size that it would have had is told.
 CREATE TABLE doc (region text, id int, workspace_id int, body text, PRIMARY KEY (region, id));
 SELECT outbox.track('doc', '{"max_event_size": 200}') -> 'max_event_size' AS max_event_size;
 INSERT INTO doc VALUES ('eu', 1, 7, repeat('x', 100)), ('eu', 2, 7, repeat('x', 200));

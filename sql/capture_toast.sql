@@ -1,4 +1,5 @@
 -- Values stored outside the row: compared by their pointers, fetched only if they go into the event.
+SET outbox.replace_rules = on;
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS outbox_relay;
 SELECT coalesce(max(id), 0) AS start FROM outbox.event \gset

@@ -174,6 +174,8 @@ void read_list(const ListPlan &list, const KeyValues &key, const ListEdit &edit,
         current = reader.apply(current, edit.removed, edit.added);
     if (request.shown != Shown::current && !edit.empty())
         previous = reader.apply(current, edit.added, edit.removed);
+    if (members->too_large != nullptr)
+        return;
     reader.write(&members->data, request.shown == Shown::previous ? previous : current);
     if (request.shown == Shown::both && !edit.empty())
         reader.write(&members->previous, previous);
@@ -229,9 +231,18 @@ ListMembers read_lists(const EntityPlan &entity, const KeyValues &key, const Lis
     initStringInfo(&members.data);
     initStringInfo(&members.previous);
     PushActiveSnapshot(GetLatestSnapshot());
-    for (std::size_t i = 0; i < entity.lists.size() && members.too_large == nullptr; i++) {
-        require_readable(entity, entity.lists[i]);
-        read_list(entity.lists[i], key, request.edits.empty() ? ListEdit{} : request.edits[i], request, &members);
+    for (std::size_t i = 0; i < entity.lists.size(); i++) {
+        const ListPlan &list = entity.lists[i];
+        const std::size_t size_before = members.size;
+        const ListPlan *first_omitted = std::exchange(members.too_large, nullptr);
+        require_readable(entity, list);
+        read_list(list, key, request.edits.empty() ? ListEdit{} : request.edits[i], request, &members);
+        if (members.too_large != nullptr) {
+            members.omitted = lappend(members.omitted, const_cast<char *>(list.member.data()));
+            members.omitted_size += std::exchange(members.size, size_before) - size_before;
+        }
+        if (first_omitted != nullptr)
+            members.too_large = first_omitted;
     }
     PopActiveSnapshot();
     return members;

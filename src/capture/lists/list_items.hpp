@@ -45,9 +45,11 @@ struct ListRequest {
 struct ListMembers {
     StringInfoData data; // `,"name":[...]` for each list
     StringInfoData previous;
-    // The list that has too many items or bytes; null: none. The members are then incomplete.
-    const ListPlan *too_large;
-    std::size_t size; // of the items that were read
+    std::size_t size; // of their items
+    // The members leave out each list that has too many items or bytes.
+    const ListPlan *too_large; // the first of them; null: none
+    List *omitted;             // `,"name":` for each
+    std::size_t omitted_size;  // of the items that were read
 };
 
 // Reads the lists in a new snapshot. The caller has locked the entity and its tables, and entered the settings.

@@ -25,6 +25,14 @@ void append_text(StringInfo out, const text *json)
     append_bytes(out, VARDATA_ANY(json), static_cast<int>(VARSIZE_ANY_EXHDR(json)));
 }
 
+// Each member starts with a comma, which the first of an object leaves out.
+void append_members(StringInfo out, const StringInfoData &members)
+{
+    const int comma = out->data[out->len - 1] == '{' ? 1 : 0;
+    if (members.len > 0)
+        append_bytes(out, members.data + comma, members.len - comma);
+}
+
 void write_data(StringInfo out, const CapturePlan &plan, const Change &change, const Answers *answers)
 {
     if (answers != nullptr && answers->data != nullptr)
@@ -33,9 +41,9 @@ void write_data(StringInfo out, const CapturePlan &plan, const Change &change, c
     for (int i = 0; i < plan.column_count; i++)
         write_member(out, plan.columns[i], change.row, i == 0);
     if (answers != nullptr && answers->lists != nullptr)
-        append_bytes(out, answers->lists->data.data, answers->lists->data.len);
-    if (answers != nullptr && answers->members.len > 0)
-        append_bytes(out, answers->members.data, answers->members.len);
+        append_members(out, answers->lists->data);
+    if (answers != nullptr)
+        append_members(out, answers->members);
     write_literal(out, "}");
 }
 
@@ -48,10 +56,8 @@ void write_previous(StringInfo out, const CapturePlan &plan, const Change &chang
     if (answers == nullptr || answers->data == nullptr)
         for (int i = 0; i < change.changed_count; i++)
             write_member(out, plan.columns[change.changed[i]], change.before, i == 0);
-    if (answers != nullptr && answers->lists != nullptr && answers->lists->previous.len > 0) {
-        const int comma = change.changed_count == 0 ? 1 : 0;
-        append_bytes(out, answers->lists->previous.data + comma, answers->lists->previous.len - comma);
-    }
+    if (answers != nullptr && answers->lists != nullptr)
+        append_members(out, answers->lists->previous);
     write_literal(out, "}");
 }
 

@@ -3,6 +3,7 @@
 // values the server tells the size before they are fetched.
 #include "capture/plan/payload_limit.hpp"
 
+#include "capture/plan/omitted_values.hpp"
 #include "capture/plan/payload.hpp"
 #include "capture/plan/queries.hpp"
 #include "pg/attempt.hpp"
@@ -75,31 +76,72 @@ text *try_giant(CapturePlan *plan, const Change &change, const Answers *answers)
     return json;
 }
 
-Payload truncate(const CapturePlan &plan, const Change &change, Relation table, std::size_t size)
+// A copy of the row's nulls, which the caller may change.
+bool *own_nulls(const CapturePlan &plan, Row *row)
 {
-    const std::size_t limit = payload_limit(plan);
-    if (!plan.truncate_oversize)
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("event of table \"%s\" is too large", RelationGetRelationName(table)),
-                errdetail("Its payload has %zu bytes; %zu are allowed.", size, limit),
-                errhint("Exclude large columns, raise the rule's \"max_event_size\", or set its \"on_oversize\" to "
-                        "\"truncate\"."));
-    text *json =
-        stored_size(plan.identity, change.row) <= limit ? truncated_payload(plan.identity, change.row, size) : nullptr;
+    auto *nulls = static_cast<bool *>(palloc(plan.attributes));
+    std::copy_n(row->nulls, plan.attributes, nulls);
+    row->nulls = nulls;
+    return nulls;
+}
+
+// Writes null for the largest stored values, until the rest is no giant, and adds their names to the omissions.
+text *write_without_giants(CapturePlan *plan, Change change, const Answers *answers, Omissions *omissions)
+{
+    bool *const nulls[] = {own_nulls(*plan, &change.row), own_nulls(*plan, &change.before)};
+    while (stored_size(*plan, change, answers) >= giant_size) {
+        std::tuple<std::size_t, bool, const Column *> largest{};
+        for (const Column &column : std::span(plan->columns, plan->column_count))
+            largest = std::max(largest, {stored_size(column, change.row), false, &column});
+        for (const int place : std::span(change.changed, change.changed_count))
+            largest =
+                std::max(largest, {stored_size(plan->columns[place], change.before), true, &plan->columns[place]});
+        const auto [size, is_old, column] = largest;
+        if (size == 0 || plan->tells_of_another)
+            break;
+        nulls[is_old][column->index] = true;
+        List **keys = is_old ? &omissions->previous : &omissions->data;
+        *keys = lappend(*keys, const_cast<char *>(column->key));
+    }
+    return try_giant(plan, change, answers);
+}
+
+void refuse_oversized(const CapturePlan &plan, const ListMembers *lists, Relation table, std::size_t size)
+{
+    if (lists != nullptr && lists->too_large != nullptr && size <= payload_limit(plan))
+        ereport(
+            ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+            errmsg("list \"%s\" of table \"%s\" is too large", lists->too_large->name, RelationGetRelationName(table)),
+            errdetail("A list may have %d items.", max_list_items),
+            errhint("Track the list's table with a rule of its own, or set \"on_oversize\" to \"truncate\"."));
+    ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+            errmsg("event of table \"%s\" is too large", RelationGetRelationName(table)),
+            errdetail("Its payload has %zu bytes; %zu are allowed.", size, payload_limit(plan)),
+            errhint("Exclude large columns, raise the rule's \"max_event_size\", or set its \"on_oversize\" to "
+                    "\"truncate\"."));
+}
+
+// `whole` is the payload, if it has been written.
+Payload truncate(CapturePlan *plan, const Change &change, const Answers *answers, Relation table, const text *whole,
+                 std::size_t size)
+{
+    const std::size_t limit = payload_limit(*plan);
+    const ListMembers *lists = answers != nullptr ? answers->lists : nullptr;
+    if (!plan->truncate_oversize)
+        refuse_oversized(*plan, lists, table, size);
+    text *json = nullptr;
+    if (stored_size(plan->identity, change.row) <= limit) {
+        Omissions omissions{.data = lists != nullptr ? list_copy(lists->omitted) : NIL};
+        if (whole == nullptr)
+            whole = write_without_giants(plan, change, answers, &omissions);
+        if (whole != nullptr)
+            json = without_largest_values(whole, plan->identity, omissions, size, limit);
+        if (json == nullptr)
+            json = truncated_payload(plan->identity, change.row, size);
+    }
     if (json == nullptr || VARSIZE_ANY_EXHDR(json) > limit)
         json = truncated_payload({}, change.row, size);
     return {.json = json, .truncated = true};
-}
-
-Payload truncate_for_list(const CapturePlan &plan, const Change &change, Relation table, const ListMembers &lists)
-{
-    if (!plan.truncate_oversize && lists.size <= payload_limit(plan))
-        ereport(
-            ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-            errmsg("list \"%s\" of table \"%s\" is too large", lists.too_large->name, RelationGetRelationName(table)),
-            errdetail("A list may have %d items.", max_list_items),
-            errhint("Track the list's table with a rule of its own, or set \"on_oversize\" to \"truncate\"."));
-    return truncate(plan, change, table, lists.size);
 }
 
 } // namespace
@@ -113,7 +155,7 @@ std::size_t payload_limit(const CapturePlan &plan)
 Payload limited_payload(CapturePlan *plan, const Change &change, const Answers *answers, Relation table)
 {
     if (answers != nullptr && answers->lists != nullptr && answers->lists->too_large != nullptr)
-        return truncate_for_list(*plan, change, table, *answers->lists);
+        return truncate(plan, change, answers, table, nullptr, answers->lists->size + answers->lists->omitted_size);
     const std::size_t limit = payload_limit(*plan);
     const std::size_t stored = stored_size(*plan, change, answers);
     text *json = nullptr;
@@ -122,9 +164,9 @@ Payload limited_payload(CapturePlan *plan, const Change &change, const Answers *
     else if (stored / pg::densest_text <= limit)
         json = try_giant(plan, change, answers);
     if (unlikely(json == nullptr))
-        return truncate(*plan, change, table, stored);
+        return truncate(plan, change, answers, table, nullptr, stored);
     const std::size_t size = VARSIZE_ANY_EXHDR(json);
-    return likely(size <= limit) ? Payload{.json = json} : truncate(*plan, change, table, size);
+    return likely(size <= limit) ? Payload{.json = json} : truncate(plan, change, answers, table, json, size);
 }
 
 } // namespace outbox::capture
