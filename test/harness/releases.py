@@ -94,9 +94,11 @@ def as_released(pg, dbname="postgres"):
     set_version = "UPDATE pg_extension SET extversion = %s WHERE extname = 'outbox_relay'"
     with pg.connect(dbname) as session, session.transaction():
         [(version,)] = session.execute("SELECT extversion FROM pg_extension WHERE extname = 'outbox_relay'")
+        session.execute((build.SOURCE / "sql/edition/25_secrets.sql").read_text(encoding="utf-8"))     # for each new rule
         session.execute(set_version, (CURRENT,))
         yield session
         session.execute(set_version, (version,))
+    pg.execute("DROP FUNCTION outbox.secret_columns", dbname=dbname)
 
 
 def track_manually(session, table, rule):

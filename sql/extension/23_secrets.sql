@@ -1,0 +1,1 @@
+../edition/25_secrets.sql
