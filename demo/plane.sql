@@ -28,7 +28,7 @@ SELECT outbox.track(target, '{
                    AND attname <> ALL (ignored))),
         ('issue_comments', '{"entity": "workitem.comment"}'),
         ('issue_links', '{"entity": "workitem.link"}'),
-        -- These have no updated event. With the condition, restoring a soft-deleted row is a created event.
+        -- These have no updated event.
         ('issue_relations', '{
             "entity": "workitem.relation",
             "condition": "deleted_at IS NULL",

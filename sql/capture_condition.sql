@@ -18,7 +18,7 @@ UPDATE asset SET name = 'unseen' WHERE id IN (1, 3);
 DELETE FROM asset WHERE id <> 2;
 SELECT * FROM written;
 
--- Soft deletes: leaving when soft-deleted already is no second delete, and such a row may enter.
+-- Soft deletes: leaving when soft-deleted already is no second delete, and such a row does not enter.
 BEGIN;
 UPDATE asset SET deleted_at = '2025-01-01 00:00+00' WHERE id = 2;
 UPDATE asset SET kind = 'avatar' WHERE id = 2;

@@ -1,4 +1,5 @@
 -- entity_id: of one column its text, of several a JSON array; odd names of tables and columns.
+SET outbox.replace_rules = on;
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS outbox_relay;
 SELECT coalesce(max(id), 0) AS start FROM outbox.event \gset

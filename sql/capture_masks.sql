@@ -1,4 +1,5 @@
 -- What a rule hides, and numbers for readers that would round them.
+SET outbox.replace_rules = on;
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS outbox_relay;
 SELECT coalesce(max(id), 0) AS start FROM outbox.event \gset

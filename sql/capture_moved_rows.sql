@@ -51,7 +51,7 @@ INSERT INTO m SELECT id + 10, region, v FROM m WHERE id > 10;
 INSERT INTO m VALUES (11, 'a', 5), (31, 'a', 6) ON CONFLICT (id, region) DO UPDATE SET v = excluded.v;
 SELECT event_type, entity_id, payload -> 'data' -> 'v' AS v FROM seen WHERE id > :before ORDER BY id;
 
--- Attaching and detaching a partition moves no row: no event. Its rows are captured while it is a partition.
+-- Attaching and detaching a partition makes no event for its rows, but one outbox.uncaptured. Its rows are captured while it is a partition.
 CREATE TABLE m_c (id int NOT NULL, region text NOT NULL, v int);
 INSERT INTO m_c VALUES (41, 'c', 1), (42, 'c', 2);
 SELECT max(id) AS before FROM seen \gset

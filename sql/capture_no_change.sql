@@ -43,7 +43,7 @@ INSERT INTO t VALUES (1, 1, 'c');
 COMMIT;
 SELECT event_type, payload -> 'data' -> 's' AS s, payload -> 'previous_attributes' AS previous FROM seen WHERE id > :before ORDER BY id;
 
--- What is no change of rows to the server fires no trigger: a table rewritten, its values converted, or dropped.
+-- What is no change of rows to the server fires no trigger. Only converted values make an event, outbox.uncaptured.
 SELECT max(id) AS before FROM seen \gset
 ALTER TABLE t ADD COLUMN more int DEFAULT 5;
 ALTER TABLE t ALTER COLUMN n TYPE text USING 'n' || n;

@@ -1,4 +1,5 @@
 -- What an insert, an update, a delete and a truncate look like, and what each rule key does to them.
+SET outbox.replace_rules = on;
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS outbox_relay;
 SELECT coalesce(max(id), 0) AS start FROM outbox.event \gset

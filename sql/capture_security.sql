@@ -1,5 +1,6 @@
 -- Whose privileges, settings and names the SQL of a rule has: the table's owner's, those of the rule, and never those
 -- of whoever changes a row, makes a partition or looks on.
+SET outbox.replace_rules = on;
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS outbox_relay;
 SELECT coalesce(max(id), 0) AS start FROM outbox.event \gset

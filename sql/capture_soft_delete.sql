@@ -1,4 +1,5 @@
--- A soft delete is the delete verb, undoing it an update, the hard delete after it no event.
+-- A soft delete is the delete verb, and undoing it the insert verb. In between, the row makes no event.
+SET outbox.replace_rules = on;
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS outbox_relay;
 SELECT coalesce(max(id), 0) AS start FROM outbox.event \gset

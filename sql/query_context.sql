@@ -1,4 +1,5 @@
 -- SQL in rules means the same whoever changes the row, and fetches only what it uses.
+SET outbox.replace_rules = on;
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS outbox_relay;
 SELECT coalesce(max(id), 0) AS start FROM outbox.event \gset
@@ -85,11 +86,11 @@ CREATE TABLE part_us (gone int, name text, id int NOT NULL, region text NOT NULL
 ALTER TABLE part_us DROP gone;
 ALTER TABLE part ATTACH PARTITION part_us FOR VALUES IN ('us');
 CREATE FUNCTION name_of(part) RETURNS text STABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1.name; END';
-SELECT outbox.track('part', '{"condition": "part.name <> ''hidden''", "variant": "$1.region", "columns": ["id"],
+SELECT outbox.track('part', '{"condition": "part.name <> ''hidden''", "variant": "$1.region", "columns": ["id"], "watch": ["name"],
     "enrich": {"text": "$1.id || name_of($1)", "before": "$2", "stored": "SELECT part = $1 FROM part WHERE id = $1.id"}}') IS NOT NULL AS tracked;
 INSERT INTO part VALUES ('eu', 1, 'a'), ('us', 2, 'b'), ('us', 3, 'hidden');
 ALTER TABLE part ADD size int DEFAULT 7;
-UPDATE part SET name = name || '!', id = id + 10 WHERE name <> 'hidden';
+UPDATE part SET name = name || '!' WHERE name <> 'hidden';
 SELECT event_type, payload FROM outbox.event WHERE id > :start AND entity_type = 'part' ORDER BY id;
 
 DROP SCHEMA context, trap CASCADE;

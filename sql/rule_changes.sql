@@ -33,7 +33,7 @@ RESET app.who;
 DELETE FROM t;
 SELECT news();
 
--- Exposing a hidden column gets a warning. A disabled trigger stays disabled.
+-- Exposing a hidden column is refused, unless the call names it. A disabled trigger stays disabled.
 BEGIN;
 SELECT outbox.track('t', '{"entity": "user"}') ->> 'entity';
 ROLLBACK;

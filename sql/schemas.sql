@@ -1,4 +1,5 @@
 -- Contracts and registered schemas, as a role without privileges on the history.
+SET outbox.replace_rules = on;
 SET client_min_messages = error;
 DROP EXTENSION IF EXISTS outbox_relay CASCADE;
 CREATE EXTENSION outbox_relay;
@@ -48,7 +49,7 @@ SELECT FROM outbox.track('t', '{"contract": "versioned", "data_query": "SELECT *
 INSERT INTO t VALUES (4);
 CREATE OR REPLACE VIEW shown AS SELECT id, name FROM t;
 INSERT INTO t VALUES (5);
-SELECT v, outbox.event_schema('t.created', v) #> '{else, properties, data, required}' FROM generate_series(1, 5) AS v;
+SELECT v, outbox.event_schema('t.created', v) #> '{anyOf, 0, properties, data, required}' FROM generate_series(1, 5) AS v;
 SELECT outbox.event_schema('t.created', 6);
 SELECT outbox.event_schema('t.craeted');
 SET client_min_messages = warning;

@@ -28,7 +28,7 @@ SET LOCAL outbox_relay.traceparent = '00-33333333333333333333333333333333-444444
 INSERT INTO traced VALUES (11);
 ROLLBACK TO part;
 INSERT INTO traced VALUES (12);
-SELECT * FROM headers OFFSET 7;
+SELECT * FROM headers OFFSET 8;
 ROLLBACK;
 
 -- What is no trace aborts nothing.
@@ -39,7 +39,7 @@ SET outbox_relay.tracestate = 'gar bage';
 INSERT INTO traced VALUES (21);
 SET outbox_relay.traceparent = '';
 INSERT INTO traced VALUES (22);
-SELECT * FROM headers OFFSET 7;
+SELECT * FROM headers OFFSET 8;
 RESET outbox_relay.traceparent;
 RESET outbox_relay.tracestate;
 

@@ -1,4 +1,5 @@
 -- SQL in rules that outbox.track() refuses, and what goes wrong with the rest when a row changes.
+SET outbox.replace_rules = on;
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS outbox_relay;
 CREATE SCHEMA asked;

@@ -1,4 +1,5 @@
 -- What outbox.track() returns, does again, and refuses.
+SET outbox.replace_rules = on;
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS outbox_relay;
 RESET client_min_messages;

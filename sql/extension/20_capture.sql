@@ -30,8 +30,9 @@ CREATE OR REPLACE FUNCTION outbox.track(target regclass, rule jsonb DEFAULT '{}'
     LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_track';
 COMMENT ON FUNCTION outbox.track IS
     'Starts capturing a table, or replaces its rule. Returns the rule with its defaults filled in. An equal rule changes '
-    'nothing. Errors: invalid_parameter_value, undefined_column, wrong_object_type, invalid_table_definition if the table has '
-    'no usable key, duplicate_object if it has a conflicting trigger.';
+    'nothing. Errors: invalid_parameter_value, also if the rule would give up something that the call does not name, '
+    'undefined_column, wrong_object_type, invalid_table_definition if the table has no usable key, duplicate_object if it has a '
+    'conflicting trigger.';
 
 CREATE OR REPLACE FUNCTION outbox.untrack(target regclass, if_exists boolean DEFAULT false) RETURNS void
     LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_untrack_any';
@@ -55,7 +56,8 @@ CREATE OR REPLACE VIEW outbox.rules AS
     SELECT t.tgrelid::regclass AS target,
            t.tgname AS trigger_name,
            CASE t.tgenabled WHEN 'O' THEN 'origin' WHEN 'R' THEN 'replica' WHEN 'A' THEN 'always' ELSE 'disabled' END AS enabled,
-           outbox.rule_of(t.tgargs) AS rule
+           outbox.rule_of(t.tgargs) AS rule,
+           ARRAY(SELECT jsonb_path_query(outbox.rule_of(t.tgargs), '$.hidden[*]') #>> '{}') AS hidden
       FROM pg_catalog.pg_trigger t
      WHERE t.tgfoid = 'outbox.capture()'::regprocedure
        AND t.tgnargs = 1
@@ -64,8 +66,8 @@ CREATE OR REPLACE VIEW outbox.rules AS
        AND NOT EXISTS (SELECT FROM pg_catalog.pg_inherits JOIN pg_catalog.pg_trigger AS original ON original.tgrelid = inhparent
                         WHERE inhrelid = t.tgrelid AND original.tgname = t.tgname AND outbox.is_hypertable(inhparent));
 COMMENT ON VIEW outbox.rules IS
-    'The tracked tables and their rules. The rule is null if the argument of a manually created trigger is not JSON. Writes to '
-    'that table then fail.';
+    'The tracked tables, their rules, and the columns that are hidden because they may hold a secret. The rule is null if the '
+    'argument of a manually created trigger is not JSON. Writes to that table then fail.';
 
 CREATE OR REPLACE FUNCTION outbox.preview(
     target             regclass,

@@ -24,7 +24,7 @@ BEGIN
            min(name) FILTER (WHERE letters NOT IN (SELECT translate(lower(attname), ignored, '') FROM pg_attribute JOIN pg_class AS c ON c.oid = attrelid
                                                     WHERE relnamespace = schema))
       INTO entries, unknown
-      FROM (SELECT key, name, NULL FROM unnest('{exclude, ignore}'::text[]) AS key,
+      FROM (SELECT key, name, NULL FROM unnest('{exclude, include, ignore}'::text[]) AS key,
                    jsonb_path_query(rule -> key, '$[*]') AS item, string_to_table(item #>> '{}', ',') AS name
             UNION ALL
             SELECT 'mask', * FROM jsonb_each(CASE jsonb_typeof(rule -> 'mask') WHEN 'object' THEN rule -> 'mask' END)) AS e (key, name, way),
@@ -44,14 +44,7 @@ BEGIN
                     WHEN relname ~* 'outbox' THEN 'looks like an outbox table: see outbox.adopt()'
                     WHEN EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e')) THEN 'belongs to an extension'
                     WHEN relname ~ '^(django_|auth_(user|group|permission)|authtoken_|celery_|alembic_version$|ar_internal_metadata$|flyway_schema_history$|(schema|_prisma|knex)_migrations)'
-                    THEN 'belongs to a framework'
-                    WHEN NOT rule ? 'entity_id'
-                    THEN (SELECT format('its key "%s" looks like a secret, which every event would carry', attname)
-                            FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey) JOIN pg_type AS t ON t.oid = atttypid
-                           WHERE indrelid = c.oid AND indisprimary AND (typcategory = 'S' OR typname = 'bytea')
-                             AND translate(lower(relname || '.' || attname), ignored, '')
-                                 ~ '(token|secret|apikey|session(key|id)|[.]sid|(session|token|apikey)s?[.](id|key))$'
-                           LIMIT 1) END
+                    THEN 'belongs to a framework' END
           FROM pg_class AS c WHERE relnamespace = schema AND relkind IN ('r', 'p', 'f')
          ORDER BY relkind = 'r' AND relhassubclass, relname -- a parent would warn of children that are not tracked yet
     LOOP

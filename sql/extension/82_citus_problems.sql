@@ -3,7 +3,8 @@
 
 CREATE OR REPLACE FUNCTION outbox.hidden_by_trigger(rule jsonb) RETURNS jsonb
     LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT jsonb_strip_nulls(jsonb_build_object('exclude', nullif(rule -> 'exclude', '[]'), 'mask', nullif(rule -> 'mask', '{}')))
+    SELECT jsonb_strip_nulls(jsonb_build_object('exclude', nullif(rule -> 'exclude', '[]'), 'mask', nullif(rule -> 'mask', '{}'),
+                                                'hidden', rule -> 'hidden'))
 $$;
 COMMENT ON FUNCTION outbox.hidden_by_trigger IS 'Internal. Returns the keys of a trigger''s rule that hide columns.';
 

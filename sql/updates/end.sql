@@ -55,3 +55,9 @@ BEGIN
     END LOOP;
 END
 $$;
+
+-- Stored rules get the defaults of this release, such as the hiding of secrets. That blocks no write.
+CREATE FUNCTION outbox.store_safe_defaults(target regclass) RETURNS void
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'outbox_store_safe_defaults';
+SELECT count(outbox.store_safe_defaults(target)) FROM (SELECT DISTINCT target FROM outbox.rules ORDER BY target) AS tracked;
+DROP FUNCTION outbox.store_safe_defaults;

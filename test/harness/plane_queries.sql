@@ -19,6 +19,7 @@ SELECT outbox.track(target, common || rule)
         ('issues'::regclass, '{
             "entity": "workitem",
             "coalesce": false,
+            "lists": null,
             "serialize": "commit",
             "variant": "SELECT ''epic'' FROM issue_types t WHERE t.id = (coalesce($1, $2)).type_id AND t.is_epic",
             "exclude": ["description_json", "description_html", "description_stripped", "description_binary"],

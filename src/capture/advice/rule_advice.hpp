@@ -1,4 +1,4 @@
-// Notices about rules that work, but probably not as their author expects, such as one that publishes a password. Each
+// Notices about rules that work, but probably not as their author expects, such as one without a soft delete. Each
 // names the key to set. They are guesses, so none changes or refuses a rule. Server regime.
 #pragma once
 
@@ -13,7 +13,7 @@ namespace outbox::capture {
 // `given` is the rule before its defaults were filled in.
 void advise_on_rule(Relation table, const Rule &given, const Rule &rule);
 
-// Warns of lists without an index, and of their columns that look confidential.
+// Warns of lists without an index.
 void advise_on_lists(const Rule &rule, const CapturePlan &plan);
 
 // In the event trigger, after the command.

@@ -76,7 +76,7 @@ class KeyScan {
                      position.last != nullptr ? order_.less_or_equal(key_, constants_of(position.last)) : "false",
                      order_.sort_list(key_, BTLessStrategyNumber), size);
         const char *row = comma_list(columns_->natts, [&](int i) {
-            auto *column = TupleDescAttr(columns_, i);
+            auto *column = TupleDescAttr(RelationGetDescr(table_), i); // a copy forgets which columns are virtual
             return is_stored(column) ? quote_identifier(NameStr(column->attname)) : "NULL";
         });
         // The table would hide an alias of its own name.
@@ -210,7 +210,7 @@ void for_each_event(const Backfill &backfill, const Source &source, Relation tab
         const RowVersions inserted{.after = static_cast<TupleTableSlot *>(lfirst(cell))};
         Change change;
         log::NewEvent event;
-        if (!when.passes(inserted) || !find_change(*plan, inserted, &change) || is_soft_deleted(*plan, change.row))
+        if (!when.passes(inserted) || !find_change(*plan, inserted, &change))
             continue;
         change.before_unknown = true;
         if (make_event(plan, change, table, Purpose::commit, &event) &&

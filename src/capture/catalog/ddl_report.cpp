@@ -2,6 +2,7 @@
 
 extern "C" {
 #include "catalog/pg_depend.h"
+#include "catalog/pg_inherits.h"
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -63,6 +64,14 @@ List *scan_catalog(Oid catalog, AttrNumber column, Oid value, Oid (*oid_of)(Heap
     systable_endscan(scan);
     table_close(rows, AccessShareLock);
     return oids;
+}
+
+List *parents_of(Oid child)
+{
+    return scan_catalog(
+        InheritsRelationId, Anum_pg_inherits_inhrelid, child,
+        [](HeapTuple row) { return reinterpret_cast<Form_pg_inherits>(GETSTRUCT(row))->inhparent; },
+        InheritsRelidSeqnoIndexId);
 }
 
 List *dependents_of(Oid object_catalog, Oid object, Oid wanted_catalog)

@@ -33,6 +33,9 @@ bool has_subcommand(Node *command, AlterTableType type);
 // What oid_of gives for each row of a catalog whose column (of type oid) has the value.
 List *scan_catalog(Oid catalog, AttrNumber column, Oid value, Oid (*oid_of)(HeapTuple), Oid index = InvalidOid);
 
+// The OIDs of the tables that a table inherits from.
+List *parents_of(Oid child);
+
 // The OIDs of the objects in one catalog that depend directly on the object, by pg_depend.
 List *dependents_of(Oid object_catalog, Oid object, Oid wanted_catalog);
 

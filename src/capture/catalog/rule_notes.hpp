@@ -6,8 +6,8 @@
 
 namespace outbox::capture {
 
-// A column is hidden by "exclude", or by one of the masks. The notes store these words.
-inline constexpr std::array hiding_ways{"exclude", "null", "redact", "sha256"};
+// A column is hidden by "exclude", by default as a secret, or by one of the masks. The notes store these words.
+inline constexpr std::array hiding_ways{"exclude", "default", "null", "redact", "sha256"};
 
 // As the notes and the messages have it. `list` is null for a column of the rule's own table.
 const char *column_phrase(const char *column, const ListRule *list);

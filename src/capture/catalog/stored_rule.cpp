@@ -162,9 +162,11 @@ void store_rule(const StoredRule &stored)
             return;
         int column = Anum_pg_trigger_tgargs;
         bool is_null = false;
-        CatalogTupleUpdate(
-            catalog, &tuple->t_self,
-            heap_modify_tuple_by_cols(tuple, RelationGetDescr(catalog), 1, &column, &arguments, &is_null));
+        HeapTuple edited =
+            heap_modify_tuple_by_cols(tuple, RelationGetDescr(catalog), 1, &column, &arguments, &is_null);
+        if (strcmp(NameStr(form.tgname), stored.trigger.tgname) == 0)
+            reinterpret_cast<Form_pg_trigger>(GETSTRUCT(edited))->tgtype = stored.trigger.tgtype;
+        CatalogTupleUpdate(catalog, &tuple->t_self, edited);
         CacheInvalidateRelcacheByRelid(form.tgrelid);
     };
     ListCell *cell = nullptr;

@@ -35,8 +35,8 @@ struct RuleText {
 };
 std::span<const RuleText> all_rule_texts();
 
-// Writes stored.rule to its trigger, the trigger's TRUNCATE twin and its copies on partitions. Unlike CREATE OR REPLACE
-// TRIGGER, this needs no privilege on the extension and keeps everything else about the triggers.
+// Writes stored.rule and the trigger's type to the trigger and its copies on partitions, and the rule to its TRUNCATE
+// twin. Unlike CREATE OR REPLACE TRIGGER, this needs no privilege on the extension and keeps everything else.
 void store_rule(const StoredRule &stored);
 
 // Returns the error that the table's next change would raise; null: none.

@@ -3,6 +3,7 @@
 #include "capture/event/own_header.hpp"
 #include "capture/event/statement_tags.hpp"
 #include "capture/plan/diff.hpp"
+#include "capture/plan/initiator_settings.hpp"
 #include "capture/plan/payload.hpp"
 #include "capture/plan/payload_limit.hpp"
 #include "capture/plan/queries.hpp"
@@ -20,17 +21,6 @@ extern "C" {
 namespace outbox::capture {
 
 namespace {
-
-// The first that is neither unset nor empty; null leaves the default.
-text *value_of_settings(const List *names)
-{
-    ListCell *cell = nullptr;
-    foreach (cell, names)
-        if (const char *value = GetConfigOption(static_cast<const char *>(lfirst(cell)), true, true);
-            value != nullptr && *value != '\0')
-            return cstring_to_text(value);
-    return nullptr;
-}
 
 // An empty setting cannot say this, because it also is what remains of an earlier SET LOCAL.
 bool is_anonymous(const text *type)

@@ -9,6 +9,7 @@
 #include "capture/guard/hypertable_guard.hpp"
 #include "capture/guard/meaning_guard.hpp"
 #include "capture/guard/trigger_guard.hpp"
+#include "capture/guard/unseen_changes.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/pending_update.hpp"
@@ -44,6 +45,9 @@ void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part
             guard_timescale_trigger(object);
     } else if (access == OAT_DROP && catalog == RelationRelationId && part == 0) {
         guard_dropped_chunk(object);
+        note_drop(object);
+    } else if (access == OAT_TRUNCATE) {
+        note_truncation(object);
     }
 }
 
@@ -118,10 +122,14 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
         IsA(planned->utilityStmt, CreateTrigStmt) || IsA(planned->utilityStmt, CommentStmt);
     const bool outer = writes_immediately;
     writes_immediately = outer || endangers_queue;
-    PG_TRY();
-    {
+    auto run = [&] {
         (previous_hook != nullptr ? previous_hook : standard_ProcessUtility)(
             planned, text, read_only_tree, context, parameters, environment, receiver, completion);
+    };
+    PG_TRY();
+    {
+        run_and_report_unseen_changes(
+            planned->utilityStmt, [](void *body) { (*static_cast<decltype(run) *>(body))(); }, &run);
     }
     PG_FINALLY();
     {

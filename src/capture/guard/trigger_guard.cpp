@@ -1,7 +1,9 @@
 #include "capture/guard/trigger_guard.hpp"
 
 #include "capture/guard/citus_guard.hpp"
+#include "capture/guard/safe_defaults.hpp"
 #include "capture/catalog/ddl_report.hpp"
+#include "capture/catalog/own_commands.hpp"
 #include "capture/catalog/rule_names.hpp"
 #include "capture/advice/trigger_advice.hpp"
 #include "capture/plan/trigger_rule.hpp"
@@ -78,6 +80,10 @@ void guard_new_trigger(Oid oid)
         return;
     Relation table = relation_open(row->tgrelid, AccessShareLock);
     const Trigger *trigger = find_capture_trigger(oid, table);
+    if (trigger != nullptr && !in_own_command && TRIGGER_FOR_ROW(trigger->tgtype)) {
+        store_safe_defaults(row->tgrelid);
+        trigger = find_capture_trigger(oid, table);
+    }
     check_successor(row->tgrelid);
     if (trigger != nullptr) {
         check_author(*trigger, table);

@@ -3,9 +3,10 @@
 #include "capture/adopt/adopt.hpp"
 #include "capture/catalog/ddl_report.hpp"
 #include "capture/catalog/rule_dependency.hpp"
+#include "capture/guard/safe_defaults.hpp"
+#include "capture/guard/unseen_changes.hpp"
 #include "capture/migration/list_edit.hpp"
 #include "capture/rule/rule_sql.hpp"
-#include "capture/rule/exposed_columns.hpp"
 #include "pg/array.hpp"
 
 extern "C" {
@@ -81,17 +82,6 @@ void for_each_affected(SchemaChange column, F &&visit)
             visit(stored);
 }
 
-void warn_of_changed_values(const Rule &rule, const SchemaChange &column)
-{
-    ereport(WARNING, errmsg("this change alters the data of table \"%s\" without events", get_rel_name(rule.table)),
-            errdetail("Its rule uses column \"%s\" of \"%s\". Consumers keep the old values.", column.name,
-                      get_rel_name(column.object)),
-            errhint("Send the rows again with outbox.backfill().%s",
-                    column.object == rule.table && rule.entity_id.has(column.name)
-                        ? " Their entity_id changes, so consumers must also remove the old entities."
-                        : ""));
-}
-
 // A constant of the enum's type has refused the command by now. A string, as in state::text = 'paid', may mean
 // something else.
 void warn_of_named_value(const Rule &rule, const AlterEnumStmt &rename)
@@ -114,40 +104,36 @@ void guard_renamed_value(const AlterEnumStmt &rename, Oid type)
     for (const SchemaChange &column : columns_holding(type)) {
         guard_adoption(column.object);
         for_each_affected(column, [&](const StoredRule &stored) {
+            note_changed_values(stored.rule.table, column.object);
             if (list_member_oid(warned, stored.trigger.tgoid))
                 return;
             warned = lappend_oid(warned, stored.trigger.tgoid);
-            warn_of_changed_values(stored.rule, column);
             warn_of_named_value(stored.rule, rename);
         });
     }
 }
 
-void guard_new_expression(Oid table, const char *name)
+void note_converted_column(Oid table, const char *name)
 {
-    const SchemaChange column = change_of_values(table, name);
-    for_each_affected(column, [&](const StoredRule &stored) {
-        const Rule &rule = stored.rule;
-        warn_of_changed_values(rule, column);
-        if (rule.table == table && is_in_payload(rule, name) && rule.publishes(name) &&
-            is_generated_from_hidden(rule, name))
-            ereport(WARNING,
-                    errmsg("published column \"%s\" of table \"%s\" is generated from a hidden one", name,
-                           get_rel_name(table)),
-                    errhint("If it is confidential, hide it too with outbox.alter_rule()."));
-    });
+    for_each_affected(change_of_values(table, name),
+                      [&](const StoredRule &stored) { note_changed_values(stored.rule.table, table); });
 }
 
-void guard_new_expressions(const AlterTableStmt &alter)
+void guard_converted_columns(const AlterTableStmt &alter)
 {
     ListCell *part = nullptr;
     ListCell *table = nullptr;
     foreach (part, alter.cmds) {
         const AlterTableCmd &command = *lfirst_node(AlterTableCmd, part);
-        List *named = pg::sets_expression(command) ? reported_tables() : NIL;
-        foreach (table, named != NIL && alter.relation->inh ? find_all_inheritors(linitial_oid(named), NoLock, nullptr)
-                                                            : named)
-            guard_new_expression(lfirst_oid(table), command.name);
+        const bool retypes = command.subtype == AT_AlterColumnType;
+        List *named = retypes || pg::sets_expression(command) ? reported_tables() : NIL;
+        if (named == NIL || (retypes && keeps_values(linitial_oid(named), command)))
+            continue;
+        foreach (table, alter.relation->inh ? find_all_inheritors(linitial_oid(named), NoLock, nullptr) : named) {
+            note_converted_column(lfirst_oid(table), command.name);
+            if (!retypes)
+                store_safe_defaults(lfirst_oid(table));
+        }
     }
 }
 
@@ -156,7 +142,7 @@ void guard_new_expressions(const AlterTableStmt &alter)
 void guard_changed_values(Node *command)
 {
     if (IsA(command, AlterTableStmt))
-        guard_new_expressions(*castNode(AlterTableStmt, command));
+        guard_converted_columns(*castNode(AlterTableStmt, command));
     else if (const List *renamed = IsA(command, AlterEnumStmt) ? altered_objects(command) : NIL)
         guard_renamed_value(*castNode(AlterEnumStmt, command), static_cast<SchemaChange *>(linitial(renamed))->object);
 }

@@ -20,6 +20,8 @@
 #include "capture/migration/list_edit.hpp"
 #include "capture/catalog/list_triggers.hpp"
 #include "capture/guard/meaning_guard.hpp"
+#include "capture/guard/safe_defaults.hpp"
+#include "capture/guard/unseen_changes.hpp"
 #include "capture/advice/rule_advice.hpp"
 #include "capture/catalog/rule_dependency.hpp"
 #include "capture/migration/rule_edit.hpp"
@@ -87,6 +89,8 @@ bool has_named_columns(const Rule &rule)
 bool follow(StoredRule *stored, const SchemaChange &change, const Meaning *meaning)
 {
     const bool own = change.object == stored->rule.table;
+    if (own && change.kind == Kind::column_dropped && stored->rule.soft_delete.has(change.name))
+        note_changed_values(change.object, change.object); // the soft-deleted rows are back
     if (change.kind == Kind::column_dropped)
         return own && get_attnum(change.object, change.name) == InvalidAttrNumber &&
                drop_from_keys(stored, change.name);
@@ -94,6 +98,7 @@ bool follow(StoredRule *stored, const SchemaChange &change, const Meaning *meani
         return rename_in_sql(stored, change);
     if (change.kind != Kind::column_renamed)
         return false;
+    refuse_rename_of_removed_member(*stored, change);
     if (own && stored->rule.on_failure.is("record"))
         rename_in_failures(change.object, change.name, change.new_name);
     const bool in_keys = own && rename_in_keys(&stored->rule, change.name, change.new_name);
@@ -149,6 +154,22 @@ bool check(StoredRule stored, const SchemaChange &change, bool command_alters_co
     return false;
 }
 
+bool hide_new_secrets(StoredRule *stored, List *changes)
+{
+    Value added{};
+    bool alters_table = false;
+    ListCell *cell = nullptr;
+    foreach (cell, changes) {
+        const auto &change = *static_cast<SchemaChange *>(lfirst(cell));
+        if (change.object != stored->rule.table || change.kind == Kind::column_dropped)
+            continue;
+        alters_table |= change.is_of_column() || change.renames_relation(); // the table's name counts too
+        if (change.is_of_column() && change.kind != Kind::column_retyped)
+            added = added.with(change.new_name != nullptr ? change.new_name : change.name);
+    }
+    return alters_table && hide_secrets(stored, added);
+}
+
 void guard(List *changes)
 {
     if (changes == NIL)
@@ -172,6 +193,7 @@ void guard(List *changes)
             edited |= follow(stored, *static_cast<SchemaChange *>(lfirst(change)), meaning);
         foreach (change, changes)
             edited |= hide_replacement(stored, *static_cast<SchemaChange *>(lfirst(change)));
+        edited |= hide_new_secrets(stored, changes);
         foreach (change, changes)
             if (!check(*stored, *static_cast<SchemaChange *>(lfirst(change)), alters_columns, meaning))
                 break;
@@ -195,6 +217,16 @@ void guard_new_constraints(Node *command)
     ListCell *cell = nullptr;
     foreach (cell, reported_tables())
         guard_adoption(lfirst_oid(cell));
+}
+
+// A key may have become deferrable.
+void follow_key_constraints(Node *command)
+{
+    if (!has_subcommand(command, AT_AddConstraint) && !has_subcommand(command, AT_DropConstraint))
+        return;
+    ListCell *cell = nullptr;
+    foreach (cell, reported_tables())
+        store_safe_defaults(lfirst_oid(cell));
 }
 
 void guard_citus(Node *command)
@@ -305,15 +337,16 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         guard_former_names(call->parsetree, changes);
         guard_renamed_schema(call->parsetree);
         guard_new_constraints(call->parsetree);
+        follow_key_constraints(call->parsetree);
         guard_citus(call->parsetree);
         if (IsA(call->parsetree, AlterTableStmt))
             advise_on_alter(*castNode(AlterTableStmt, call->parsetree));
         advise_on_inheritance(call->parsetree);
     }
+    if (!drops)
+        guard_changed_values(call->parsetree);
     // Contracts cannot be checked before the update. Partitions change none, and writes need them.
     if (!outbox::pg::is_update_pending() || !changes_partitions(call->parsetree))
         guard_contracts(drops);
-    if (!drops)
-        guard_changed_values(call->parsetree);
     PG_RETURN_NULL();
 }

@@ -74,7 +74,7 @@ const char *name_in(const Rule &rule, const Object &object)
 // Whether the rule names what the change is about. Hiding a column is no use of it: hidden_columns.hpp sees to that.
 bool uses(Rule rule, const SchemaChange &change)
 {
-    rule.exclude = rule.mask = {};
+    rule.exclude = rule.hidden = rule.include = rule.mask = {};
     if (sql_dependency(rule, change) != Dependency::none)
         return true;
     if (!change.is_of_column())

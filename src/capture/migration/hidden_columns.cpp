@@ -14,6 +14,7 @@ namespace {
 using Kind = SchemaChange::Kind;
 
 constexpr std::string_view by_exclusion = hiding_ways.front();
+constexpr std::string_view by_default = hiding_ways[1];
 
 // Null: the column has no mask.
 const char *mask_of(const Value &masks, const char *column)
@@ -50,16 +51,11 @@ Value with_mask(const Value &masks, const char *column, const char *way)
             .names = appended(masks.names, masks.count, column)};
 }
 
-Value with_column(const Value &columns, const char *column)
-{
-    return {.given = true, .count = columns.count + 1, .items = appended(columns.items, columns.count, column)};
-}
-
 void report_hidden(const Rule &rule, const char *column, const ListRule *list, const char *way)
 {
     ereport(NOTICE,
             errmsg("the rule of table \"%s\" %s the new %s", get_rel_name(rule.table),
-                   way == by_exclusion ? "excludes" : "masks", column_phrase(column, list)),
+                   way == by_exclusion || way == by_default ? "excludes" : "masks", column_phrase(column, list)),
             errdetail("The rule hid an earlier column of that name."),
             errhint("To publish it, change the rule with outbox.alter_rule()."));
 }
@@ -77,11 +73,16 @@ bool hide_in_table(StoredRule *stored, const char *column)
 {
     const Rule &rule = stored->rule;
     const char *way = take_note(*stored, column, nullptr);
-    if (way == nullptr || !rule.publishes(column))
-        return false;
     StoredRule hiding = *stored;
+    hiding.rule.hidden = rule.hidden.without(column); // as email_new was, before it became email
+    if (way == nullptr || !hiding.rule.publishes(column) ||
+        (way == by_default && (rule.include.has(column) || rule.columns.count > 0)))
+        return false;
+    hiding.rule.include = rule.include.without(column);
     if (way == by_exclusion)
-        hiding.rule.exclude = with_column(rule.exclude, column);
+        hiding.rule.exclude = rule.exclude.with(column);
+    else if (way == by_default)
+        hiding.rule.hidden = rule.hidden.with(column);
     else
         hiding.rule.mask = with_mask(rule.mask, column, way);
     if (const char *obstacle = obstacle_to(hiding, *stored)) {
@@ -115,6 +116,8 @@ void remember_hidden_column(const StoredRule &stored, const SchemaChange &change
     if (change.kind != Kind::column_dropped && change.kind != Kind::column_renamed)
         return;
     const Rule &rule = stored.rule;
+    if (change.object == rule.table && rule.hidden.has(change.name))
+        add_note(stored, hidden_note(change.name, nullptr, by_default.data()));
     if (change.object == rule.table)
         if (const char *way = rule.exclude.has(change.name) ? hiding_ways.front() : mask_of(rule.mask, change.name))
             add_note(stored, hidden_note(change.name, nullptr, way));

@@ -1,5 +1,7 @@
 #include "capture/migration/rule_edit.hpp"
 
+#include "capture/catalog/rule_names.hpp"
+#include "capture/rule/rule_sql.hpp"
 #include "capture/rule/sql_tokens.hpp"
 
 extern "C" {
@@ -50,7 +52,47 @@ bool has_word(const char *message, const char *word)
     return false;
 }
 
+// Whether a string after the operator - or #- names the column, as in to_jsonb($1) - 'card' or - ARRAY['card', 'pin'].
+// SQL that makes JSON of a row can blank a hidden column in many other ways, so any of its strings counts for that.
+bool removes_member(const Rule &rule, const char *column, bool is_hidden)
+{
+    const auto converts_row = [](const Token &token) {
+        return token.is_name("to_jsonb") || token.is_name("to_json") || token.is_name("row_to_json");
+    };
+    bool found = false;
+    for_each_sql(rule, [&](int, const char *sql) {
+        const auto tokens = tokens_of(sql);
+        const bool may_blank = is_hidden && std::any_of(tokens.begin(), tokens.end(), converts_row);
+        bool in_operand = false;
+        bool in_array = false;
+        for (const Token &token : tokens) {
+            const bool is_string = token.name == nullptr && (token.text.ends_with('\'') || token.text.ends_with('$'));
+            found |= (in_operand || may_blank) && is_string &&
+                     has_word(pnstrdup(token.text.data(), token.text.size()), column);
+            in_array = in_operand && token.text != "]" && (in_array || token.text == "[");
+            in_operand = token.text == "-" || token.text == "#-" ||
+                         (in_operand && (in_array || token.text == "(" || token.is_name("array")));
+        }
+    });
+    return found;
+}
+
 } // namespace
+
+void refuse_rename_of_removed_member(const StoredRule &stored, const SchemaChange &change)
+{
+    const Rule &rule = stored.rule;
+    const bool is_hidden =
+        change.object == rule.table && (rule.exclude.has(change.name) || rule.mask.has_name(change.name));
+    if (!removes_member(rule, change.name, is_hidden) || removes_member(rule, change.new_name, is_hidden) ||
+        (change.object != rule.table && !sql_may_name(rule, change.schema, get_rel_name(change.object))))
+        return;
+    ereport(ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+            errmsg("this change could make the rule of table \"%s\" publish column \"%s\"", get_rel_name(rule.table),
+                   change.new_name),
+            errdetail("Its SQL removes the member '%s' from JSON, and a string does not follow a rename.", change.name),
+            errhint("Let the SQL remove '%s' too, and then rename the column. %s", change.new_name, hint_for(stored)));
+}
 
 void remove_item(Value *value, int position)
 {

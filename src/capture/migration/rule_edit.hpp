@@ -24,4 +24,8 @@ bool rename_at_error(Rule *rule, const ErrorData *error, const SchemaChange &cha
 
 void remove_item(Value *value, int position);
 
+// SQL such as to_jsonb($1) - 'card' hides a column by a name that nothing can rewrite safely, because a string may mean
+// something else. Raises dependent_objects_still_exist.
+void refuse_rename_of_removed_member(const StoredRule &stored, const SchemaChange &change);
+
 } // namespace outbox::capture

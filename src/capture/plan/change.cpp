@@ -19,6 +19,22 @@ RowState state_of(const CapturePlan &plan, const Row &row)
     return index < 0 || row.nulls[index] ? RowState::live : state_of_value(plan.soft_delete, row.values[index]);
 }
 
+// No virtual column is computed, because its failure could not be recorded here.
+bool key_changed(const CapturePlan &plan, TupleTableSlot *before, TupleTableSlot *after)
+{
+    if (unlikely(plan.tells_of_another || plan.coalesces))
+        return any_changed(plan.entity_id, row_of(plan, before), row_of(plan, after));
+    if (!plan.splits_key_changes)
+        return false;
+    for (const Column &column : std::span(plan.entity_id.columns, plan.entity_id.count)) {
+        slot_getsomeattrs(before, column.index + 1);
+        slot_getsomeattrs(after, column.index + 1);
+        if (value_changed(column, {before->tts_values, before->tts_isnull}, {after->tts_values, after->tts_isnull}))
+            return true;
+    }
+    return false;
+}
+
 // Both rows are there, and count.
 bool find_update(const CapturePlan &plan, Change *change)
 {
@@ -66,8 +82,7 @@ Change change_of_rows(const CapturePlan &plan, TupleTableSlot *old_row, TupleTab
 int split(const CapturePlan &plan, const RowVersions &versions, RowVersions (&parts)[2])
 {
     const auto [before, after, latest] = versions;
-    if (likely(!plan.tells_of_another && !plan.coalesces) || before == nullptr || after == nullptr ||
-        !any_changed(plan.entity_id, row_of(plan, before), row_of(plan, after))) {
+    if (before == nullptr || after == nullptr || !key_changed(plan, before, after)) {
         parts[0] = versions;
         return 1;
     }
@@ -77,7 +92,7 @@ int split(const CapturePlan &plan, const RowVersions &versions, RowVersions (&pa
 }
 
 // A row that does not meet the condition counts as not there: so an update that enters it is an insert, and one that
-// leaves it a delete.
+// leaves it a delete. Neither is a soft-deleted row there, but its delete event shows the row as it has become.
 bool find_change(const CapturePlan &plan, const RowVersions &versions, Change *change)
 {
     // Before anything is taken apart: statements that set columns to what they were are common.
@@ -97,9 +112,15 @@ bool find_change(const CapturePlan &plan, const RowVersions &versions, Change *c
     if (latest != new_row)
         change->latest = row_of(plan, latest);
 
+    if (unlikely(old_row != nullptr && new_row != nullptr && is_soft_deleted(plan, change->before))) {
+        if (plan.event_types[static_cast<int>(Operation::insert)] == nullptr) // the restore is then an update
+            return !is_soft_deleted(plan, change->row) && find_update(plan, change);
+        old_row = nullptr;
+        set_rows(plan, old_row, new_row, change);
+    }
     if (old_row == nullptr) {
         change->operation = Operation::insert;
-        return true;
+        return !is_soft_deleted(plan, change->row);
     }
     if (new_row == nullptr) {
         // The soft delete was the event.
@@ -112,7 +133,7 @@ bool find_change(const CapturePlan &plan, const RowVersions &versions, Change *c
 bool find_net_change(const CapturePlan &plan, const RowVersions &versions, bool lists_changed, Change *change)
 {
     if (find_change(plan, versions, change))
-        return change->operation != Operation::insert || !is_soft_deleted(plan, change->row);
+        return true;
     if (!lists_changed || versions.before == nullptr || versions.after == nullptr ||
         !meets_condition(plan, versions.after))
         return false;

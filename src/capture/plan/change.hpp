@@ -37,13 +37,12 @@ bool meets_condition(const CapturePlan &plan, TupleTableSlot *row);
 // Returns false if there is no event to write. The slots are used as long as the change is.
 bool find_change(const CapturePlan &plan, const RowVersions &versions, Change *change);
 
-// The same for the first and the last version of an entity under a coalescing rule. An entity that is soft-deleted
-// in the end is not created, and a change of its lists alone is no event.
+// The same for the first and the last version of an entity under a coalescing rule. If the entity is soft-deleted, a
+// change of its lists is no event.
 bool find_net_change(const CapturePlan &plan, const RowVersions &versions, bool lists_changed, Change *change);
 
 // What has to be told of by events of their own; returns how many. An update may take the row from one entity to
-// another, by a rule that makes its changes news of the entity: that is a delete to the one, and an insert to the
-// other.
+// another: that is a delete to the one, and an insert to the other.
 int split(const CapturePlan &plan, const RowVersions &versions, RowVersions (&parts)[2]);
 
 // A change of these rows (null: there is none), whatever they hold: the operation, and what the rule has to say, are

@@ -2,6 +2,7 @@
 
 #include "capture/rule/condition.hpp"
 #include "capture/lists/entity_plan.hpp"
+#include "capture/plan/initiator_settings.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/rule/schema_history.hpp"
 #include "capture/rule/shown_format.hpp"
@@ -10,7 +11,6 @@
 extern "C" {
 #include "mb/pg_wchar.h"
 #include "utils/builtins.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/typcache.h"
 }
@@ -42,8 +42,10 @@ ColumnList compile_list(const Value &names, TupleDesc columns, CapturePlan *plan
     return list;
 }
 
-void compile_captured_columns(const Rule &rule, Relation table, CapturePlan *plan)
+void compile_captured_columns(Rule rule, Relation table, CapturePlan *plan)
 {
+    if (rule.data_query.count > 0) // the columns are then only compared
+        rule.hidden = {};
     TupleDesc columns = RelationGetDescr(table);
     plan->columns = static_cast<Column *>(palloc(sizeof(Column) * std::max(columns->natts, 1)));
     for (int i = 0; i < columns->natts; i++) {
@@ -55,7 +57,7 @@ void compile_captured_columns(const Rule &rule, Relation table, CapturePlan *pla
         column->format = shown_format(rule.numbers, rule.mask, name, column->format);
         column->ignored = rule.ignore.has(name);
     }
-    if (plan->column_count == 0)
+    if (plan->column_count == 0 && rule.hidden.count == 0)
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                 errmsg("the rule leaves no column of table \"%s\" to capture", RelationGetRelationName(table)),
                 errhint("Exclude fewer columns."), errtable(table));
@@ -90,30 +92,6 @@ void refuse_enriched_columns(const Rule &rule, Relation table, const CapturePlan
                         errmsg("rule key \"enrich\" names \"%s\", which is a captured column", column),
                         errhint("Exclude the column, or choose another name."));
     }
-}
-
-// A setting that only superusers may read must not reach an event, whoever makes the change.
-void check_setting(const char *name, const char *field)
-{
-    if ((GetConfigOptionFlags(name, true) & GUC_SUPERUSER_ONLY) != 0)
-        ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE), errmsg("setting \"%s\" cannot be used in a rule", name),
-                errdetail("Its value may be read by superusers only; events are read by others."),
-                errhint("Name a setting of your own for \"%s_setting\", such as \"app.%s\".", field, field));
-    // Version 1.0 accepted any name for initiator_type.
-    if (strcmp(field, "initiator_id") == 0 && strchr(name, '.') == nullptr &&
-        GetConfigOption(name, true, false) == nullptr)
-        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("setting \"%s\" does not exist", name),
-                errhint("A custom setting needs a prefix, such as \"app.%s\".", name));
-}
-
-List *compile_settings(const Value &settings, const char *field)
-{
-    List *names = NIL;
-    for (int i = 0; i < settings.count; i++) {
-        check_setting(settings.items[i], field);
-        names = lappend(names, pstrdup(settings.items[i]));
-    }
-    return names;
 }
 
 text *optional_text(const Value &value)
@@ -234,6 +212,8 @@ CapturePlan *compile_plan(const Rule &rule, Relation table)
     plan->at_commit = rule.serialize.is("commit");
     plan->serialize = plan->at_commit || rule.serialize.is("true") || (reads_tables && !rule.serialize.is("false"));
     plan->tells_of_another = rule.data_query.count > 0;
+    plan->splits_key_changes =
+        rule.reports_key_changes() && has_unique_entities(table, rule) && !has_deferrable_key(table, rule);
     plan->owns_key = plan->serialize && !plan->tells_of_another && owns_key(rule, table);
     if (rule.coalesces())
         compile_coalescing(rule, table, plan);

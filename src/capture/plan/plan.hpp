@@ -44,13 +44,14 @@ struct CapturePlan {
     const char *prefix;
     text *schema_version;
     const Breach *breach;        // of the contract (schema/contract.hpp); null: none
-    List *initiator_id_settings; // their names
+    List *initiator_id_settings; // see initiator_settings.hpp
     List *initiator_type_settings;
-    Queries *queries;      // null: the event is made of the row alone
-    bool serialize;        // the ordering key is locked before the event has an id
-    bool at_commit;        // and that happens at commit (commit_queue.hpp)
-    bool owns_key;         // the ordering key begins and ends with the row
-    bool tells_of_another; // data_query puts another row in the place of the one that changed
+    Queries *queries;        // null: the event is made of the row alone
+    bool serialize;          // the ordering key is locked before the event has an id
+    bool at_commit;          // and that happens at commit (commit_queue.hpp)
+    bool owns_key;           // the ordering key begins and ends with the row
+    bool tells_of_another;   // data_query puts another row in the place of the one that changed
+    bool splits_key_changes; // into a delete and an insert
 
     bool coalesces;
     bool has_lists;

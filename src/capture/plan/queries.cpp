@@ -15,6 +15,7 @@ extern "C" {
 #include "access/xact.h"
 #include "catalog/pg_class.h"
 #include "mb/pg_wchar.h"
+#include "storage/sinval.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -146,6 +147,13 @@ Datum composite(const Queries &queries, TupleTableSlot *row)
     bool owned = false;
     HeapTuple tuple = queries.virtual_columns.empty() ? ExecFetchSlotHeapTuple(row, false, &owned)
                                                       : queries.virtual_columns.tuple_of(row);
+    ListCell *cell = nullptr;
+    foreach (cell, queries.withheld) {
+        int number = lfirst_int(cell);
+        Datum none = 0;
+        bool is_null = true;
+        tuple = heap_modify_tuple_by_cols(tuple, row->tts_tupleDescriptor, 1, &number, &none, &is_null);
+    }
     if (HeapTupleHasExternal(tuple)) {
         tuple = heap_copytuple(tuple);
         tuple->t_data->t_infomask &= ~HEAP_HASEXTERNAL;
@@ -195,9 +203,7 @@ void fit_columns(Query *query, TupleDesc result, const Queries &queries)
         return;
     MemoryContext caller = MemoryContextSwitchTo(queries.context);
     query->result = CreateTupleDescCopy(result);
-    query->columns = describe_columns(query->result);
-    if (queries.numbers_as_strings)
-        write_numbers_as_strings(query->columns);
+    query->columns = shown_columns(queries, query->result);
     MemoryContextSwitchTo(caller);
 }
 
@@ -316,7 +322,9 @@ text *answer_object(const char *key, const ReadyQuery &ready, Call *call, const 
 // result.
 bool shows_hidden_value(const Rule &rule, const RowUse &use, Relation table, int index)
 {
-    const auto is_hidden = [&](const char *name) { return rule.exclude.has(name) || rule.mask.has_name(name); };
+    const auto is_hidden = [&](const char *name) {
+        return rule.exclude.has(name) || rule.hidden.has(name) || rule.mask.has_name(name);
+    };
     Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), index);
     const bool is_wanted = rule.captures(column) || use.has_in_string(NameStr(column->attname));
     ListCell *cell = nullptr;
@@ -329,7 +337,7 @@ bool shows_hidden_value(const Rule &rule, const RowUse &use, Relation table, int
 }
 
 // SQL such as to_jsonb($1) - 'card' must not publish the card under another name. A virtual column that shows a hidden
-// value therefore stays null, unless the SQL names it.
+// value therefore stays null, unless the SQL names it. So does a secret, which the SQL's author may never have seen.
 void compile_virtual_inputs(const Rule &rule, Queries *queries)
 {
     RowUse use;
@@ -338,11 +346,16 @@ void compile_virtual_inputs(const Rule &rule, Queries *queries)
             use.add(plan);
     TupleDesc columns = lookup_rowtype_tupdesc_copy(get_rel_type_id(rule.table), -1);
     for (int i = 0; i < columns->natts; i++) {
-        if (!pg::is_virtual(TupleDescAttr(columns, i)))
+        const char *name = NameStr(TupleDescAttr(columns, i)->attname);
+        if (!pg::is_virtual(TupleDescAttr(columns, i)) && !rule.hidden.has(name))
             continue;
-        Relation table = relation_open(rule.table, AccessShareLock);
         const bool is_selected = list_member_int(use.named, i + 1); // also by $1.*
-        const bool is_named = is_selected && use.has_identifier(NameStr(TupleDescAttr(columns, i)->attname));
+        const bool is_named = is_selected && use.has_identifier(name);
+        if (rule.hidden.has(name) && !is_named && (is_selected || use.is_copied))
+            queries->withheld = lappend_int(queries->withheld, i + 1);
+        if (rule.hidden.has(name) && !use.has_identifier(name))
+            queries->unnamed_secrets = queries->unnamed_secrets.with(name);
+        Relation table = relation_open(rule.table, AccessShareLock);
         if (is_named || ((is_selected || use.is_whole) && !shows_hidden_value(rule, use, table, i)))
             queries->virtual_columns.add(table, rule.table, rule.owner, i);
         relation_close(table, AccessShareLock);
@@ -372,7 +385,48 @@ Queries *compile_in_path(const Rule &rule, Relation table, const char *search_pa
     return queries;
 }
 
+// Returns false if data_query found no row.
+bool answer_once(Queries *queries, const Change &change, Call *call, Answers *answers, std::uint64_t *ddl_seen)
+{
+    *answers = {};
+    initStringInfo(&answers->members);
+    SPI_connect();
+    const ReadyQuery data = make_ready(&queries->data, "data_query", call->batch, queries);
+    const ReadyQuery values = make_ready(&queries->values, key_of_values(*queries), call->batch, queries);
+    const ReadyQuery previous = make_ready(&queries->previous, "previous_query", call->batch, queries);
+    if (call->batch == nullptr || call->batch->empty())
+        *ddl_seen = SharedInvalidMessageCounter;
+    PushActiveSnapshot(GetLatestSnapshot());
+    bool found = true;
+    if (queries->data.plan != nullptr) {
+        answers->data = answer_object("data_query", data, call, *queries);
+        found = answers->data != nullptr;
+    }
+    if (found && queries->values.plan != nullptr)
+        answer_values(queries, values, call, answers);
+    if (found && queries->previous.plan != nullptr && !change.before_unknown)
+        answers->previous = answer_object("previous_query", previous, call, *queries);
+    PopActiveSnapshot();
+    for (CachedPlan *cached : {data.cached, values.cached, previous.cached})
+        if (cached != nullptr)
+            ReleaseCachedPlan(cached, CurrentResourceOwner);
+    SPI_finish();
+    return found;
+}
+
 } // namespace
+
+ColumnList shown_columns(const Queries &queries, TupleDesc result)
+{
+    ColumnList list = describe_columns(result);
+    const auto is_secret = [&](const Column &column) {
+        return queries.unnamed_secrets.has(NameStr(TupleDescAttr(result, column.index)->attname));
+    };
+    list.count = static_cast<int>(std::remove_if(list.columns, list.columns + list.count, is_secret) - list.columns);
+    if (queries.numbers_as_strings)
+        write_numbers_as_strings(list);
+    return list;
+}
 
 Queries *compile_queries(const Rule &rule, Relation table)
 {
@@ -392,34 +446,25 @@ Queries *compile_queries(const Rule &rule, Relation table)
     return queries;
 }
 
+// A function that the SQL calls locks its tables only after the snapshot, to which a table that has been rewritten
+// meanwhile looks empty. The session hears of such DDL when it gets the lock. The queries then run again, and the locks
+// that they now hold keep their tables as they are.
 bool answer(Queries *queries, const Change &change, QueryBatch *batch, Answers *answers)
 {
-    *answers = {};
-    initStringInfo(&answers->members);
+    constexpr int most_attempts = 4;
     Call call{.rows = rows_of(*queries, change), .batch = batch, .caller = CurrentMemoryContext};
 
     // What the statement itself has done must be seen, and what others have committed before they gave up the lock.
     if (batch == nullptr)
         CommandCounterIncrement();
-    SPI_connect();
-    const ReadyQuery data = make_ready(&queries->data, "data_query", batch, queries);
-    const ReadyQuery values = make_ready(&queries->values, key_of_values(*queries), batch, queries);
-    const ReadyQuery previous = make_ready(&queries->previous, "previous_query", batch, queries);
-    PushActiveSnapshot(GetLatestSnapshot());
-    bool found = true;
-    if (queries->data.plan != nullptr) {
-        answers->data = answer_object("data_query", data, &call, *queries);
-        found = answers->data != nullptr;
+    std::uint64_t own_count = 0;
+    std::uint64_t *ddl_seen = batch != nullptr ? &batch->ddl_seen : &own_count;
+    bool found = answer_once(queries, change, &call, answers, ddl_seen);
+    for (int attempt = 1; attempt < most_attempts && *ddl_seen != SharedInvalidMessageCounter; attempt++) {
+        if (batch != nullptr)
+            batch->end();
+        found = answer_once(queries, change, &call, answers, ddl_seen);
     }
-    if (found && queries->values.plan != nullptr)
-        answer_values(queries, values, &call, answers);
-    if (found && queries->previous.plan != nullptr && !change.before_unknown)
-        answers->previous = answer_object("previous_query", previous, &call, *queries);
-    PopActiveSnapshot();
-    for (CachedPlan *cached : {data.cached, values.cached, previous.cached})
-        if (cached != nullptr)
-            ReleaseCachedPlan(cached, CurrentResourceOwner);
-    SPI_finish();
     if (queries->previous.plan != nullptr && answers->previous == nullptr)
         answers->previous = cstring_to_text("{}");
     return found;

@@ -39,7 +39,12 @@ struct Queries {
     AttrMap *places;
     TupleTableSlot *written_for;
     VirtualColumns virtual_columns; // those that the SQL reads, in the places of that table
+    List *withheld;                 // the numbers of the columns that are null in $1 and $2
+    Value unnamed_secrets;          // the hidden columns that the SQL does not name
 };
+
+// The columns of a query's result that an event shows. SELECT * does not name a secret, so it does not publish one.
+ColumnList shown_columns(const Queries &queries, TupleDesc result);
 
 // Compiles in the current memory context; null if the rule has no such SQL. Raises the server's own error if the SQL
 // does not fit the row type of the table that the rule was written for.

@@ -41,7 +41,10 @@ class QueryBatch {
     // memory context.
     QueryResult run(SPIPlanPtr plan, const QueryRows &rows);
     bool has(SPIPlanPtr plan) const { return find(plan) != nullptr; }
+    bool empty() const { return executions_ == nullptr; }
     void end();
+
+    std::uint64_t ddl_seen = 0; // the server's count of invalidations before the first run
 
   private:
     struct Execution;

@@ -4,8 +4,10 @@
 #include "pg/compat.hpp"
 
 extern "C" {
+#include "nodes/nodeFuncs.h"
 #include "nodes/parsenodes.h"
 #include "optimizer/optimizer.h"
+#include "utils/lsyscache.h"
 #include "utils/plancache.h"
 }
 
@@ -31,17 +33,38 @@ void check_reads(Query *query)
                "Declare a function of your own STABLE if it only reads; leave others, such as random(), out.");
 }
 
+// Whether this argument is the changed row, and the function is declared with its type, unlike to_jsonb().
+bool is_row_for(const FuncExpr &call, Node *argument)
+{
+    Oid *types = nullptr;
+    int count = 0;
+    if (!is_changed_row(IsA(argument, NamedArgExpr) ? static_cast<void *>(castNode(NamedArgExpr, argument)->arg)
+                                                    : argument))
+        return false;
+    (void)get_func_signature(call.funcid, &types, &count);
+    return std::find(types, types + count, exprType(argument)) != types + count;
+}
+
 bool find_row_use(Node *node, void *found)
 {
     if (node == nullptr)
         return false;
     RowUse &use = *static_cast<RowUse *>(found);
+    ListCell *cell = nullptr;
+    if (IsA(node, FuncExpr)) {
+        foreach (cell, castNode(FuncExpr, node)->args)
+            if (is_row_for(*castNode(FuncExpr, node), static_cast<Node *>(lfirst(cell))))
+                use.is_whole = true;
+            else
+                (void)find_row_use(static_cast<Node *>(lfirst(cell)), found);
+        return false;
+    }
     if (IsA(node, FieldSelect) && is_changed_row(castNode(FieldSelect, node)->arg))
         use.named = list_append_unique_int(use.named, castNode(FieldSelect, node)->fieldnum);
     else if (IsA(node, NullTest) && is_changed_row(castNode(NullTest, node)->arg)) // the key alone decides IS NULL
         use.is_whole |= castNode(NullTest, node)->argisrow && castNode(NullTest, node)->nulltesttype == IS_NOT_NULL;
     else if (is_changed_row(node))
-        use.is_whole = true;
+        use.is_whole = use.is_copied = true;
     else
         return pg::compat::walk_tree(node, find_row_use, found);
     return false;

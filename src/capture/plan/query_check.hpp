@@ -28,7 +28,8 @@ bool is_changed_row(const void *node);
 struct RowUse {
     List *named = NIL; // attribute numbers
     bool is_whole = false;
-    List *texts = NIL; // of the queries
+    bool is_copied = false; // whole, and not only by functions that were written for the table
+    List *texts = NIL;      // of the queries
 
     void add(SPIPlanPtr plan);
     bool has_identifier(const char *name) const;

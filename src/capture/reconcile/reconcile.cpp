@@ -22,6 +22,7 @@
 #include "log/citus_nodes.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
+#include "pg/typed_query.hpp"
 #include "pg/guard.hpp"
 
 extern "C" {
@@ -63,7 +64,7 @@ bool is_there(const Reconciliation &run, TupleTableSlot *present, Jsonb *recorde
 {
     if (present == nullptr || !meets_condition(*run.plan, present))
         return false;
-    return !run.plan->tells_of_another ||
+    return !(run.plan->tells_of_another || run.plan->splits_key_changes) ||
            datum_image_eq(PointerGetDatum(entity_id_of(run, present)),
                           PointerGetDatum(entity_id_of(run, row_of_image(run.table, recorded))), false, -1);
 }
@@ -139,11 +140,28 @@ void require_events_on_this_node(const Trigger &trigger, Relation table)
                 errhint("Send the changed rows with outbox.backfill() and its option \"where\", for each shard."));
 }
 
+// A table that was rewritten after the transaction's snapshot looks empty, and its rows would be reported as deleted.
+void refuse_rewritten_tables(Relation table)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, IsolationUsesXactSnapshot() ? captured_tables(RelationGetRelid(table)) : NIL)
+        if (pg::entry([&] {
+                return !pg::select<>("SELECT FROM pg_class WHERE oid = $1 AND relfilenode <> pg_relation_filenode(oid)",
+                                     {lfirst_oid(cell)})
+                            .empty();
+            }))
+            ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                    errmsg("table \"%s\" has been rewritten since the snapshot of this transaction",
+                           get_rel_name(lfirst_oid(cell))),
+                    errhint("Retry the transaction."));
+}
+
 void reconcile(Relation table, const Arguments &arguments, ReturnSetInfo *result)
 {
     const Trigger &trigger = main_trigger(table);
     if (arguments.since != nullptr)
         require_events_on_this_node(trigger, table);
+    refuse_rewritten_tables(table);
     const pg::Caller context = enter_rule_context(owner_of_rule(trigger, table), catalog_only);
     SPI_connect();
     Rule rule{};

@@ -66,10 +66,15 @@ const char *identifies(const RowLookup &lookup, KeyOrder::Values values)
 
 } // namespace
 
-// By its type: "t" alone would be a column of that name, if there is one.
+// As a trigger gets it, with null for each virtual column.
 const char *whole_row(Relation table)
 {
-    return psprintf("t.*::%s", qualified_name(table));
+    StringInfo fields = makeStringInfo();
+    for (int i = 0; i < RelationGetNumberOfAttributes(table); i++)
+        if (Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i); !column->attisdropped)
+            appendStringInfo(fields, "%s%s", fields->len > 0 ? ", " : "",
+                             is_stored(column) ? psprintf("t.%s", quote_identifier(NameStr(column->attname))) : "NULL");
+    return psprintf("ROW(%s)::%s", fields->data, qualified_name(table));
 }
 
 RowLookup prepare_lookup(Relation table, const CapturePlan &plan)

@@ -32,14 +32,15 @@ void default_to_column(Value *value, TupleDesc columns, const char *name)
     value->given = true;
 }
 
-enum class KeyKind : std::uint8_t { primary, replica_identity, unique, unvalidated };
+enum class KeyKind : std::uint8_t { primary, replica_identity, unique, immediate, unvalidated };
 
 bool is_key(HeapTuple tuple, TupleDesc columns, KeyKind kind)
 {
     const auto *index = reinterpret_cast<Form_pg_index>(GETSTRUCT(tuple));
     if (kind == KeyKind::primary)
         return index->indisprimary;
-    if (kind == KeyKind::replica_identity && !index->indisreplident)
+    if ((kind == KeyKind::replica_identity && !index->indisreplident) ||
+        (kind == KeyKind::immediate && !index->indimmediate))
         return false;
     const auto is_not_null = [&](AttrNumber number) {
         return number > 0 && (kind == KeyKind::unvalidated ? TupleDescAttr(columns, number - 1)->attnotnull
@@ -178,7 +179,33 @@ void default_to_unvalidated_key(Rule *rule, Relation table)
             rule->entity_id = index_columns(lfirst_oid(cell), RelationGetDescr(table));
 }
 
-void require_unique_entities(Relation table, const Rule &rule)
+bool has_deferrable_key(Relation table, const Rule &rule)
+{
+    TupleDesc columns = RelationGetDescr(table);
+    const Value entity_id = rule.entity_id.given ? rule.entity_id : key_columns(table);
+    bool is_deferrable = false;
+    ListCell *cell = nullptr;
+    foreach (cell, RelationGetIndexList(table)) {
+        if (!is_key(lfirst_oid(cell), columns, KeyKind::unique) ||
+            entity_id.with(index_columns(lfirst_oid(cell), columns)).count > entity_id.count)
+            continue;
+        if (is_key(lfirst_oid(cell), columns, KeyKind::immediate))
+            return false;
+        is_deferrable = true;
+    }
+    return is_deferrable;
+}
+
+bool imply_coalescing(Rule *rule, Relation table)
+{
+    if (rule->coalesces() || rule->coalesce.is("false") ||
+        (rule->serialize.count > 0 && !rule->serialize.is("commit")) || !has_deferrable_key(table, *rule))
+        return false;
+    rule->coalesce = single_value("true");
+    return true;
+}
+
+bool has_unique_entities(Relation table, const Rule &rule)
 {
     TupleDesc columns = RelationGetDescr(table);
     const auto is_covered = [&](const char *name) {
@@ -191,7 +218,14 @@ void require_unique_entities(Relation table, const Rule &rule)
         if (is_key(lfirst_oid(cell), columns, KeyKind::unique))
             if (const Value key = index_columns(lfirst_oid(cell), columns);
                 std::all_of(key.items, key.items + key.count, is_covered))
-                return;
+                return true;
+    return false;
+}
+
+void require_unique_entities(Relation table, const Rule &rule)
+{
+    if (has_unique_entities(table, rule))
+        return;
     ereport(ERROR, errcode(ERRCODE_INVALID_TABLE_DEFINITION),
             errmsg("\"entity_id\" of a coalescing rule must be a unique key of table \"%s\"",
                    RelationGetRelationName(table)),

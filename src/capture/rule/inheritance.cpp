@@ -6,9 +6,12 @@
 #include <span>
 
 extern "C" {
+#include "access/genam.h"
 #include "access/relation.h"
+#include "access/tableam.h"
 #include "catalog/pg_inherits.h"
 #include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 #include "utils/rel.h"
 }
 
@@ -59,6 +62,28 @@ bool has_trigger_of(Oid table, const char *function_name)
 bool captures_children(Oid table)
 {
     return get_rel_relkind(table) == RELKIND_PARTITIONED_TABLE || is_hypertable(table);
+}
+
+bool has_rows(Oid table)
+{
+    bool found = false;
+    ListCell *cell = nullptr;
+    foreach (cell, captured_tables(table)) {
+        Relation part = found ? nullptr : try_relation_open(lfirst_oid(cell), AccessShareLock);
+        if (part == nullptr)
+            continue;
+        if (part->rd_tableam != GetHeapamTableAmRoutine()) {
+            found = part->rd_rel->relkind != RELKIND_PARTITIONED_TABLE;
+        } else {
+            ::Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
+            SysScanDesc scan = systable_beginscan(part, InvalidOid, false, snapshot, 0, nullptr);
+            found = HeapTupleIsValid(systable_getnext(scan));
+            systable_endscan(scan);
+            UnregisterSnapshot(snapshot);
+        }
+        relation_close(part, AccessShareLock);
+    }
+    return found;
 }
 
 List *captured_tables(Oid table)

@@ -19,6 +19,10 @@ bool captures_children(Oid table);
 // The OIDs of the table, and of the descendants that its triggers are copied to. Those are locked with AccessShareLock.
 List *captured_tables(Oid table);
 
+// Whether the table or one of those descendants has a row now. What cannot be read cheaply, such as a view, may have
+// one.
+bool has_rows(Oid table);
+
 // Warns of each descendant that is neither tracked nor adopted.
 void warn_of_silent_children(Oid parent);
 

@@ -88,6 +88,8 @@ constexpr KeyDefinition key_definitions[] = {
     {"condition", &Rule::condition, &sql_or_null},
     {"columns", &Rule::columns, &column_list},
     {"exclude", &Rule::exclude, &column_list_or_empty},
+    {"include", &Rule::include, &column_list_or_empty},
+    {"hidden", &Rule::hidden, &column_list_or_empty},
     {"watch", &Rule::watch, &column_list},
     {"ignore", &Rule::ignore, &column_list_or_empty},
     {"mask", &Rule::mask, &mask_by_column},
@@ -491,6 +493,34 @@ Value single_value(const char *item)
     return value;
 }
 
+Value Value::with(const char *item) const
+{
+    return with(single_value(item));
+}
+
+Value Value::with(const Value &more) const
+{
+    Value all = room_for(count + more.count, false);
+    for (const Value *part : {this, &more})
+        for (const char *item : std::span(part->items, part->count))
+            if (!all.has(item))
+                all.items[all.count++] = item;
+    return all;
+}
+
+Value Value::without(const char *name) const
+{
+    Value rest = room_for(count, names != nullptr);
+    for (int i = 0; i < count; i++) {
+        if (strcmp(names != nullptr ? names[i] : items[i], name) == 0)
+            continue;
+        if (names != nullptr)
+            rest.names[rest.count] = names[i];
+        rest.items[rest.count++] = items[i];
+    }
+    return rest;
+}
+
 Rule parse_rule(Jsonb *json)
 {
     if (!JB_ROOT_IS_OBJECT(json))
@@ -512,14 +542,17 @@ Jsonb *rule_to_jsonb(const Rule &rule, bool only_given)
     pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
     for (const KeyDefinition &key : key_definitions) {
         const Value &value = rule.*key.value;
-        if ((only_given && !value.given) || (key.shape == &flag && !value.is("true")))
+        const bool is_unused = key.shape == &flag
+                                   ? !value.is("true")
+                                   : (&value == &rule.include || &value == &rule.hidden) && value.count == 0;
+        if ((only_given && !value.given) || is_unused)
             continue;
         push_string(&state, WJB_KEY, key.name);
         push_value(&state, *key.shape, value);
     }
-    if (rule.coalesces()) {
+    if (rule.coalesces() || rule.coalesce.is("false")) {
         push_string(&state, WJB_KEY, coalesce_key);
-        push_value(&state, flag, single_value("true"));
+        push_value(&state, flag, single_value(rule.coalesces() ? "true" : "false"));
     }
     if (!rule.lists.empty()) {
         push_string(&state, WJB_KEY, lists_key);

@@ -39,6 +39,10 @@ struct Value {
     }
     bool has_name(const char *name) const { return Value{.count = count, .items = names}.has(name); }
     bool is(const char *choice) const { return count > 0 && strcmp(items[0], choice) == 0; }
+    // These return copies. The first two add what is not there yet, and the last also takes a member of an object.
+    Value with(const char *item) const;
+    Value with(const Value &more) const;
+    Value without(const char *name) const;
 };
 
 // In the current memory context; the item itself is not copied.
@@ -66,7 +70,9 @@ struct Rule {
     Value verbs[operation_count]; // none: the operation is not captured
     Value columns;                // none: all but exclude
     Value exclude;
-    Value watch; // none: every captured column
+    Value include;
+    Value hidden; // see secret_columns.hpp
+    Value watch;  // none: every captured column
     Value excluded_changes;
     Value ignore;
     Value condition;
@@ -94,8 +100,10 @@ struct Rule {
 
     bool coalesces() const { return coalesce.is("true") || !lists.empty(); }
 
-    // By columns or exclude.
-    bool captures(const char *column) const { return columns.count > 0 ? columns.has(column) : !exclude.has(column); }
+    bool captures(const char *column) const
+    {
+        return columns.count > 0 ? columns.has(column) : !exclude.has(column) && !hidden.has(column);
+    }
     bool publishes(const char *column) const
     {
         return data_query.count == 0 && captures(column) && !mask.has_name(column);
@@ -118,6 +126,16 @@ struct Rule {
     bool has_sql() const { return has_queries() || condition.count > 0 || !lists.empty(); }
     std::array<Value, 5> sql() const { return {condition, variant, enrich, data_query, previous_query}; }
     const Value &verb(Operation operation) const { return verbs[static_cast<int>(operation)]; }
+
+    // These three need complete verbs.
+    bool reports(Operation operation) const { return verb(operation).count > 0; }
+    bool reports_key_changes() const { return reports(Operation::insert) && reports(Operation::remove); }
+    // A soft delete arrives as an update, and so does what enters or leaves the condition, or goes to another entity.
+    bool needs_updates() const
+    {
+        return reports(Operation::update) || reports_key_changes() || soft_delete.count > 0 || condition.count > 0 ||
+               data_query.count > 0;
+    }
 };
 
 // The keys that default to a column, if the table has one of this name.
@@ -134,7 +152,7 @@ inline constexpr ColumnDefault column_defaults[] = {{&Rule::soft_delete, "delete
 Rule parse_rule(Jsonb *json);
 
 // only_given: leaves out the keys that the rule leaves out, so that their defaults still apply.
-// "excluded_changes", "coalesce" and "lists" appear only if in use.
+// "include", "hidden", "excluded_changes", "coalesce" and "lists" appear only if in use.
 Jsonb *rule_to_jsonb(const Rule &rule, bool only_given = false);
 
 // A key that names columns.
@@ -146,7 +164,7 @@ struct ColumnKey {
 };
 
 // Fills `keys` (room for column_key_count); returns how many.
-inline constexpr int column_key_count = 11;
+inline constexpr int column_key_count = 13;
 int column_keys(const Rule &rule, ColumnKey *keys);
 
 // The columns of the primary key, the replica identity, or the oldest unique index on NOT NULL columns; or none.
@@ -154,9 +172,16 @@ Value key_columns(Relation table);
 // Their index, or InvalidOid.
 Oid key_index(Relation table);
 
-// Raises invalid_table_definition unless entity_id includes a unique key. The columns that partition the table need
-// not be in it.
+// Whether entity_id includes a unique key. The columns that partition the table need not be in it.
+bool has_unique_entities(Relation table, const Rule &rule);
+// Raises invalid_table_definition if it does not.
 void require_unique_entities(Relation table, const Rule &rule);
+
+// Whether entity_id is unique, but only by a constraint that is checked after the statement or at the commit.
+bool has_deferrable_key(Relation table, const Rule &rule);
+// While two rows have the same key, the delete event of one would make a copy lose the other. So such a rule coalesces,
+// unless it says otherwise. Returns true if it has changed the rule.
+bool imply_coalescing(Rule *rule, Relation table);
 
 // Where the names in the rule's SQL are looked up, if it does not say so: the schema of the table it was written for.
 void complete_search_path(Rule *rule, Oid schema);

@@ -25,6 +25,7 @@ const char *style_of(Format format)
     switch (format) {
     case Format::int8_string:
     case Format::numeric_string:
+    case Format::nested_strings:
         return "string";
     case Format::hidden:
         return "null";
@@ -64,9 +65,7 @@ void add_query(const ReturnSetInfo &result, const char *part, const Queries &que
     if (query.plan == nullptr)
         return;
     TupleDesc attributes = source_of(query.plan).resultDesc;
-    const ColumnList list = describe_columns(attributes);
-    if (queries.numbers_as_strings)
-        write_numbers_as_strings(list);
+    const ColumnList list = shown_columns(queries, attributes);
     const bool is_values = &query == &queries.values;
     if (is_values || !is_whole_object(list))
         add(result, part, attributes,

@@ -1,14 +1,16 @@
 #include "capture/track/rule_change.hpp"
 
+#include "capture/catalog/stored_rule.hpp"
 #include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
-#include "capture/rule/exposed_columns.hpp"
 #include "capture/watch/lost_triggers.hpp"
+#include "capture/watch/vacated_names.hpp"
 #include "pg/attempt.hpp"
 #include "pg/typed_query.hpp"
 
 extern "C" {
 #include "utils/builtins.h"
+#include "utils/lsyscache.h"
 }
 
 namespace outbox::capture {
@@ -82,19 +84,19 @@ Jsonb *merged_rule(Relation table, Jsonb *changes, bool warn)
                                  changes, warn);
 }
 
-void warn_of_lost_protection(Relation table, const Rule &rule)
+void take_over_contract(const Rule &rule)
 {
-    Rule current{};
-    const Trigger *trigger = find_rule_trigger(table);
-    if (trigger == nullptr || pg::attempt([&] { current = parse_trigger_rule(*trigger); }) != nullptr)
-        return;
-    if (current.contract.count > 0 && !rule.contract.given)
-        ereport(WARNING, errmsg("new rule of table \"%s\" removes its contract", RelationGetRelationName(table)),
-                errhint("Repeat the key \"contract\", or change single keys with outbox.alter_rule()."));
-    if (!current.lists.empty() && !rule.coalesce.given && rule.lists.empty())
-        ereport(WARNING, errmsg("new rule of table \"%s\" removes its lists", RelationGetRelationName(table)),
-                errhint("Repeat the key \"lists\", or change single keys with outbox.alter_rule()."));
-    warn_of_exposed_columns(table, current, rule);
+    ListCell *cell = nullptr;
+    const Oid former = rule.contract.count > 0 ? table_of_predecessor(rule.table).value_or(InvalidOid) : InvalidOid;
+    foreach (cell, OidIsValid(former) && former != rule.table ? rules_of(former) : NIL) {
+        auto *stored = static_cast<StoredRule *>(lfirst(cell));
+        if (stored->rule.contract.count == 0 || !stored->rule.prefix.is(rule.prefix.text()))
+            continue;
+        stored->rule.contract = {.given = true};
+        store_rule(*stored);
+        ereport(NOTICE, errmsg("table \"%s\" takes over the contract of table \"%s\"", get_rel_name(rule.table),
+                               get_rel_name(former)));
+    }
 }
 
 void recommend_commit(Relation table, const Rule &rule, const CapturePlan &plan)

@@ -1,5 +1,4 @@
-// What outbox.alter_rule() and a repeated outbox.track() do with a table's current rule. The new rule never publishes a
-// hidden column, or loses a contract or a list, without a warning. Server regime.
+// What outbox.alter_rule() and a repeated outbox.track() do with a table's current rule. Server regime.
 #pragma once
 
 #include "capture/plan/plan.hpp"
@@ -11,8 +10,8 @@ namespace outbox::capture {
 // With `warn`, it reports a search_path that it has reset.
 Jsonb *merged_rule(Relation table, Jsonb *changes, bool warn);
 
-// Warns if the new rule publishes a column that the table's current rule hides, or omits its contract or lists.
-void warn_of_lost_protection(Relation table, const Rule &rule);
+// Only one table can have the contract of a prefix. If this one is the copy that has replaced that table, it gets it.
+void take_over_contract(const Rule &rule);
 
 // Recommends "serialize": "commit" to a rule that reads tables and has made no choice.
 void recommend_commit(Relation table, const Rule &rule, const CapturePlan &plan);

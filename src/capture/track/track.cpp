@@ -16,6 +16,7 @@
 #include "capture/guard/citus_guard.hpp"
 #include "capture/catalog/list_triggers.hpp"
 #include "capture/advice/rule_advice.hpp"
+#include "capture/track/protection.hpp"
 #include "capture/track/rule_change.hpp"
 #include "capture/advice/size_advice.hpp"
 #include "capture/lists/list_table.hpp"
@@ -55,24 +56,16 @@ struct Twin {
     bool is_unwanted() const { return present && events == 0; }
 };
 
-bool is_captured(const Rule &rule, Operation operation)
-{
-    return rule.verb(operation).count > 0;
-}
-
 int row_events(const Rule &rule)
 {
     if (rule.coalesces())
         return TRIGGER_TYPE_INSERT | TRIGGER_TYPE_UPDATE | TRIGGER_TYPE_DELETE;
-    // A soft delete arrives as an update, and so does what enters or leaves the condition, or goes to another entity.
-    const bool soft_deletes = is_captured(rule, Operation::remove) && rule.soft_delete.count > 0;
-    const bool crossings = rule.condition.count > 0 || rule.data_query.count > 0;
     int events = 0;
-    if (is_captured(rule, Operation::insert))
+    if (rule.reports(Operation::insert))
         events |= TRIGGER_TYPE_INSERT;
-    if (is_captured(rule, Operation::update) || soft_deletes || crossings)
+    if (rule.needs_updates())
         events |= TRIGGER_TYPE_UPDATE;
-    if (is_captured(rule, Operation::remove))
+    if (rule.reports(Operation::remove))
         events |= TRIGGER_TYPE_DELETE;
     return events;
 }
@@ -168,7 +161,8 @@ struct Tracking {
     bool matches() const { return row.matches && truncate.matches && lists.match(); }
 };
 
-Tracking examine(Relation table, Jsonb *rule_json, Disabled disabled)
+// `call` is the caller's argument: the rule, or the changes that have led to it.
+Tracking examine(Relation table, Jsonb *rule_json, Jsonb *call, Disabled disabled)
 {
     refuse_tracked_partition(table);
     refuse_other_capture_triggers(table);
@@ -178,6 +172,7 @@ Tracking examine(Relation table, Jsonb *rule_json, Disabled disabled)
     adapt_to_citus(&rule, RelationGetRelid(table));
     complete_rule(&rule, table, RelationGetRelationName(table));
     require_owner_of_sql(rule, table);
+    add_safe_defaults(table, call, &rule);
     resolve_lists(rule);
     const CapturePlan *plan = compile_plan(rule, table); // raises what would be wrong when a row changes
     if (rule.coalesces())
@@ -185,7 +180,7 @@ Tracking examine(Relation table, Jsonb *rule_json, Disabled disabled)
 
     Jsonb *complete = rule_to_jsonb(rule);
     const char *rule_text = JsonbToCString(nullptr, &complete->root, VARSIZE(complete));
-    const int truncate_events = is_captured(rule, Operation::truncate) ? TRIGGER_TYPE_TRUNCATE : 0;
+    const int truncate_events = rule.reports(Operation::truncate) ? TRIGGER_TYPE_TRUNCATE : 0;
     return Tracking{.rule = complete,
                     .rule_text = rule_text,
                     .table = qualified_name(table),
@@ -223,10 +218,11 @@ void lock_for(const Tracking &tracking, Oid table)
 
 // rule_for(table) returns the rule. It is called again under the lock, so concurrent changes of single keys all count.
 template <typename F>
-Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
+Jsonb *track(Oid table_oid, Jsonb *call, F &&rule_for, Disabled disabled = Disabled::enable)
 {
     Relation table = open_target(table_oid);
-    Tracking tracking = examine(table, rule_for(table), disabled);
+    Tracking tracking = examine(table, rule_for(table), call, disabled);
+    refuse_lost_protection(table, call, tracking.parsed); // a refusal does not wait for the table's writers
     relation_close(table, AccessShareLock);
     if (tracking.matches()) {
         (void)forget_lost_triggers(table_oid);
@@ -237,17 +233,19 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     // Until the lock is held, others may alter the table, and the rule would not fit it.
     lock_for(tracking, table_oid);
     table = open_target(table_oid);
-    tracking = examine(table, rule_for(table), disabled);
+    tracking = examine(table, rule_for(table), call, disabled);
+    refuse_lost_protection(table, call, tracking.parsed);
     refuse_captured_partitions(table);
     warn_of_earlier_triggers(table);
     warn_of_silent_children(table_oid);
-    warn_of_lost_protection(table, tracking.parsed);
+    report_hidden_columns(table, call, tracking.parsed);
     advise_on_rule(table, tracking.given, tracking.parsed);
     advise_on_large_columns(tracking.parsed);
     advise_on_lists(tracking.parsed, *tracking.plan);
     recommend_commit(table, tracking.parsed, *tracking.plan);
     relation_close(table, AccessShareLock);
     record_baselines(rules_of(table_oid));
+    take_over_contract(tracking.parsed);
     establish_triggers(table_oid, tracking, disabled);
     (void)forget_lost_triggers(table_oid);
     record_contract(tracking.parsed);
@@ -290,7 +288,7 @@ Datum call_track(PG_FUNCTION_ARGS)
 {
     pg::require_arguments(fcinfo, {"target", "rule"});
     Jsonb *rule = pg::limited_jsonb(fcinfo, 1, pg::max_rule_values);
-    PG_RETURN_JSONB_P(track(PG_GETARG_OID(0), [&](Relation) { return rule; }));
+    PG_RETURN_JSONB_P(track(PG_GETARG_OID(0), rule, [&](Relation) { return rule; }));
 }
 
 Datum call_alter_rule(PG_FUNCTION_ARGS)
@@ -299,7 +297,7 @@ Datum call_alter_rule(PG_FUNCTION_ARGS)
     Jsonb *changes = pg::limited_jsonb(fcinfo, 1, pg::max_rule_values);
     bool is_first = true;
     const auto merged = [&](Relation table) { return merged_rule(table, changes, std::exchange(is_first, false)); };
-    PG_RETURN_JSONB_P(track(PG_GETARG_OID(0), merged, Disabled::keep));
+    PG_RETURN_JSONB_P(track(PG_GETARG_OID(0), changes, merged, Disabled::keep));
 }
 
 } // namespace

@@ -3,7 +3,7 @@
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/target.hpp"
-#include "capture/rule/exposed_columns.hpp"
+#include "capture/rule/secret_columns.hpp"
 #include "capture/catalog/own_commands.hpp"
 #include "capture/catalog/own_tables.hpp"
 #include "capture/catalog/rule_notes.hpp"
@@ -53,7 +53,7 @@ constexpr const char *refresh_vacated = R"sql(
 constexpr const char *select_vacated = R"sql(
     SELECT is_list, coalesce(relowner = $3, owner = pg_get_userbyid($3), false),
            CASE WHEN t.oid IS NULL THEN rule ELSE outbox.rule_of(tgargs)::text END,
-           coalesce(obj_description(t.oid, 'pg_trigger'), comment)
+           coalesce(obj_description(t.oid, 'pg_trigger'), comment), coalesce(source::oid, 0)
       FROM outbox.vacated_name
       LEFT JOIN pg_trigger AS t ON (tgrelid, tgname, tgfoid) = (source, '!outbox_capture', 'outbox.capture'::regproc) AND NOT is_list
       LEFT JOIN pg_class AS c ON c.oid = tgrelid
@@ -68,9 +68,11 @@ constexpr const char *select_hidden_by_view = R"sql(
 constexpr const char *hide_returned_columns = R"sql(
     SELECT $1::jsonb || jsonb_strip_nulls(jsonb_build_object(
                'exclude', coalesce(nullif($1::jsonb -> 'exclude', 'null'), '[]') || jsonb_agg(attname) FILTER (WHERE way = 'exclude'),
-               'mask', coalesce(nullif($1::jsonb -> 'mask', 'null'), '{}') || jsonb_object_agg(attname, way) FILTER (WHERE way <> 'exclude')))
+               'mask', coalesce(nullif($1::jsonb -> 'mask', 'null'), '{}') || jsonb_object_agg(attname, way) FILTER (WHERE way NOT IN ('exclude', 'default')),
+               'hidden', coalesce($1::jsonb -> 'hidden', '[]') || jsonb_agg(attname) FILTER (WHERE way = 'default')))
       FROM unnest($2, $3) AS hidden (attname, way)
-     WHERE $1::jsonb ->> 'columns' IS NULL AND ($1::jsonb -> 'exclude' ? attname OR $1::jsonb -> 'mask' ? attname) IS NOT TRUE)sql";
+     WHERE $1::jsonb ->> 'columns' IS NULL AND ($1::jsonb -> 'exclude' ? attname OR $1::jsonb -> 'mask' ? attname
+                                                OR $1::jsonb -> 'hidden' ? attname) IS NOT TRUE)sql";
 
 // If the table has returned to its own name, those that it had in between mean nothing either.
 constexpr const char *delete_vacated = R"sql(
@@ -84,6 +86,11 @@ constexpr const char *delete_vacated = R"sql(
 constexpr const char *forget_dropped_sources = R"sql(
     UPDATE outbox.vacated_name SET source = NULL
      WHERE source::oid = ANY (ARRAY(SELECT objid FROM pg_event_trigger_dropped_objects() WHERE object_type = 'table')))sql";
+
+// A table that takes over such a contract may start at an earlier version, see outbox.record_contract().
+constexpr const char *orphan_contracts = R"sql(
+    UPDATE outbox.schema_history SET target = NULL
+     WHERE target = ANY (ARRAY(SELECT object_identity FROM pg_event_trigger_dropped_objects() WHERE object_type = 'table')))sql";
 
 // A table that has lost its triggers still counts as captured. It is looked up first, so that only such a table waits
 // for outbox.vacated_name.
@@ -114,6 +121,7 @@ struct Predecessor {
     bool has_same_owner;
     char *rule;
     const char *comment;
+    Oid table; // InvalidOid: it was dropped
 };
 
 pg::TransactionList<TableName> names_to_check;
@@ -158,13 +166,14 @@ Predecessor predecessor_of(Oid table)
         return found;
     with_vacated_names([&] {
         for (const auto &row :
-             pg::select<bool, bool, pg::Value, pg::Value>(select_vacated, {name.schema, name.name, owner}))
+             pg::select<bool, bool, pg::Value, pg::Value, Oid>(select_vacated, {name.schema, name.name, owner}))
             pg::call([&] {
-                const auto &[is_list, has_same_owner, rule, comment] = row;
+                const auto &[is_list, has_same_owner, rule, comment, source] = row;
                 (is_list ? found.was_list : found.was_tracked) = true;
                 if (rule) {
                     found.rule = pstrdup(rule->c_str());
                     found.has_same_owner = has_same_owner;
+                    found.table = source;
                 }
                 if (comment && !is_list)
                     found.comment = pstrdup(comment->c_str());
@@ -328,6 +337,12 @@ char *rule_of_predecessor(Oid table)
     return predecessor.has_same_owner ? rule_for_successor(table, predecessor) : nullptr;
 }
 
+std::optional<Oid> table_of_predecessor(Oid table)
+{
+    const Predecessor predecessor = predecessor_of(table);
+    return predecessor.has_same_owner ? std::optional(predecessor.table) : std::nullopt;
+}
+
 bool forget_predecessor(Oid table)
 {
     const Predecessor predecessor = predecessor_of(table);
@@ -359,6 +374,8 @@ void update_vacated_names(bool may_wait)
         });
     if (may_wait || is_available("vacated_name"))
         with_vacated_names([] { (void)pg::change(forget_dropped_sources, {}); });
+    if (may_wait)
+        with_vacated_names([] { (void)pg::change(orphan_contracts, {}); });
 }
 
 } // namespace outbox::capture

@@ -32,6 +32,8 @@ void check_successor(Oid table);
 // The rule of the table's predecessor. Null: there is none, or it had another owner, whose SQL must not run as this
 // one.
 char *rule_of_predecessor(Oid table);
+// The table that has had that rule, or InvalidOid if it was dropped.
+std::optional<Oid> table_of_predecessor(Oid table);
 
 // For outbox.untrack(). Returns true if the table had a predecessor.
 bool forget_predecessor(Oid table);

@@ -57,21 +57,28 @@ void write_member(StringInfo out, const char *name, const char *value)
     appendStringInfoChar(out, ',');
 }
 
-text *payload_of(const Uncaptured &table)
+// A negative count is unknown.
+void write_event(const Uncaptured &table, const char *user, const char *reason)
 {
+    constexpr const char *counts[operation_count] = {"inserted", "updated", "deleted", "truncated"};
     StringInfoData out;
     start_text(&out, 0);
     appendStringInfoString(&out, "{\"data\":{");
     write_member(&out, "table", table.name);
-    write_member(&out, "user", off->user);
-    write_member(&out, "reason", off->reason);
-    appendStringInfo(
-        &out,
-        "\"inserted\":" INT64_FORMAT ",\"updated\":" INT64_FORMAT ",\"deleted\":" INT64_FORMAT
-        ",\"truncated\":" INT64_FORMAT "},\"previous_attributes\":{}}",
-        table.changes[static_cast<int>(Operation::insert)], table.changes[static_cast<int>(Operation::update)],
-        table.changes[static_cast<int>(Operation::remove)], table.changes[static_cast<int>(Operation::truncate)]);
-    return finish_text(&out);
+    write_member(&out, "user", user);
+    write_member(&out, "reason", reason);
+    for (int i = 0; i < operation_count; i++)
+        appendStringInfo(&out, "%s\"%s\":%s", i > 0 ? "," : "", counts[i],
+                         table.changes[i] < 0 ? "null" : psprintf(INT64_FORMAT, table.changes[i]));
+    appendStringInfoString(&out, "},\"previous_attributes\":{}}");
+
+    log::NewEvent event{};
+    event.event_type = cstring_to_text(event_type);
+    event.entity_type = cstring_to_text(table.entity);
+    event.initiator_id = cstring_to_text(user);
+    event.payload = finish_text(&out);
+    event.headers = with_depth_header(nullptr);
+    pg::despite_read_only([&] { log::append(event); });
 }
 
 Uncaptured *entry_at(int place)
@@ -139,16 +146,8 @@ void hand_over(int place, SubTransactionId parent)
 void write_events()
 {
     ListCell *cell = nullptr;
-    foreach (cell, off->tables) {
-        const auto *table = static_cast<Uncaptured *>(lfirst(cell));
-        log::NewEvent event{};
-        event.event_type = cstring_to_text(event_type);
-        event.entity_type = cstring_to_text(table->entity);
-        event.initiator_id = cstring_to_text(off->user);
-        event.payload = payload_of(*table);
-        event.headers = with_depth_header(nullptr);
-        pg::despite_read_only([&] { log::append(event); });
-    }
+    foreach (cell, off->tables)
+        write_event(*static_cast<Uncaptured *>(lfirst(cell)), off->user, off->reason);
     off->tables = NIL;
 }
 
@@ -238,6 +237,15 @@ void turn_off(const char *reason)
 bool capture_is_off()
 {
     return off != nullptr;
+}
+
+void write_uncaptured(Oid table, const Trigger &trigger, const char *reason)
+{
+    const char *name = get_rel_name(table);
+    write_event({.name = quote_qualified_identifier(get_namespace_name(get_rel_namespace(table)), name),
+                 .entity = pstrdup(entity_of(trigger, name)),
+                 .changes = {-1, -1, -1, -1}},
+                GetUserNameFromId(GetSessionUserId(), false), reason);
 }
 
 void count_uncaptured(Oid table, const Trigger &trigger, Operation operation)

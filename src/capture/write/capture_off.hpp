@@ -19,4 +19,7 @@ bool capture_is_off();
 // One change that was not captured, of a tracked table (or a partition of it) that the trigger speaks for.
 void count_uncaptured(Oid table, const Trigger &trigger, Operation operation);
 
+// Writes the same event now, for changes that nobody has counted.
+void write_uncaptured(Oid table, const Trigger &trigger, const char *reason);
+
 } // namespace outbox::capture

@@ -31,15 +31,15 @@ UNAFFECTED: Tables = {
 }
 
 
-def test_each_rule_that_uses_the_values_gets_a_warning(brokerless: Postgres) -> None:
-    brokerless.execute(TYPES)
+def test_each_rule_that_uses_the_values_gets_an_event(brokerless: Postgres) -> None:
+    brokerless.execute(TYPES + "INSERT INTO lines VALUES (1, 'paid')")
     for table, (value, rule) in (AFFECTED | UNAFFECTED).items():
-        brokerless.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, value {value})")
+        brokerless.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, value {value}); INSERT INTO {table} VALUES (1)")
         roles.track(brokerless, "postgres", table, **rule)
     assert roles.warnings(brokerless, "postgres", "ALTER TYPE state ADD VALUE 'late'") == []
-    assert sorted(roles.warnings(brokerless, "postgres", RENAME)) == [
-        'the rule of table "as_text" still names the value "paid"',
-        *(f'this change alters the data of table "{table}" without events' for table in sorted(AFFECTED))]
+    assert roles.warnings(brokerless, "postgres", RENAME) == ['the rule of table "as_text" still names the value "paid"']
+    assert brokerless.value("SELECT array_agg(entity_type ORDER BY entity_type COLLATE \"C\") FROM outbox.event"
+                            " WHERE event_type = 'outbox.uncaptured'") == sorted(AFFECTED)
 
 
 def test_the_hint_for_a_value_in_a_condition_can_be_followed(brokerless: Postgres) -> None:

@@ -83,8 +83,9 @@ def test_a_column_that_its_owner_has_published_since_is_not_hidden_again(pg: Pos
     track(pg, HIDING)
     migrate(pg, *replace)
     assert "salary" not in next_data(pg)
-    pg.execute("""SELECT outbox.alter_rule('people', '{"exclude": null}')""")
-    assert migrate(pg, *replace) == ['events of table "people" will include column "salary"']
+    pg.execute("""SELECT outbox.alter_rule('people', '{"include": "salary"}')""")
+    assert next_data(pg)["salary"] == "secret"
+    assert migrate(pg, *replace) == []
     assert next_data(pg)["salary"] == "secret"
 
 
@@ -119,15 +120,11 @@ def test_a_replaced_column_of_a_list_stays_hidden(pg: Postgres) -> None:
 def test_a_column_that_cannot_be_hidden_is_said_to_be_published(pg: Postgres) -> None:
     migrate(pg, f"CREATE TABLE people ({COLUMNS}, workspace_id text)")
     track(pg, {"exclude": ["salary"]})
-    assert migrate(pg, "ALTER TABLE people ADD salary_new text") == ['events of table "people" will include column "salary_new"']
-    assert migrate(pg, "ALTER TABLE people ADD pay text GENERATED ALWAYS AS (salary::text) STORED,"
-                       " ADD twice int GENERATED ALWAYS AS (2 * id) STORED") == [
-        'events of table "people" will include column "pay"']
-    migrate(pg, "ALTER TABLE people DROP pay, DROP salary")
+    migrate(pg, "ALTER TABLE people ADD salary_new text", "ALTER TABLE people DROP salary")
     track(pg, {"columns": ["id", "email", "salary_new"], "mask": {"email": "redact"}})
     assert 'the new column salary of table "people" will be published' in migrate(
         pg, "ALTER TABLE people RENAME salary_new TO salary")
-    track(pg, {"mask": {"email": "redact"}})
+    track(pg, {"mask": {"email": "redact"}, "include": ["name", "phone", "Tax ID", "workspace_id"]})
     assert 'the new column email of table "people" will be published' in migrate(
         pg, "ALTER TABLE people DROP email", "ALTER TABLE people RENAME workspace_id TO email")
     assert next_data(pg)["email"] == "secret"

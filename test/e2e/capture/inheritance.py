@@ -42,14 +42,13 @@ def test_the_hint_suggests_tracking_only_for_a_child_that_can_be_tracked(brokerl
     assert ["outbox.track()" in hint for hint in hints] == [True, False, False]
 
 
-def test_a_child_that_would_publish_what_its_parent_hides_gets_a_warning(with_roles):
+def test_a_child_hides_what_its_parent_hides(with_roles):
     pg = with_roles
     roles.run(pg, "ann", """CREATE TABLE staff (id int PRIMARY KEY, name text, salary int, phone text);
                             CREATE TABLE managers (level int, PRIMARY KEY (id)) INHERITS (staff)""")
     roles.track(pg, "ann", "staff", exclude=["salary"], mask={"phone": "redact"})
-    assert roles.warnings(pg, "ann", "SELECT outbox.track('managers')") == [
-        f'events of table "managers" will include column "{column}"' for column in ("salary", "phone")]
-    assert roles.warnings(pg, "ann", """SELECT outbox.track('managers', '{"exclude": ["salary", "phone"]}')""") == []
+    assert roles.warnings(pg, "ann", "SELECT outbox.track('managers'); INSERT INTO managers VALUES (1, 'a', 2, 'b', 3)") == []
+    assert roles.data(pg) == [{"id": 1, "name": "a", "level": 3}]
 
 
 def test_the_children_of_the_table_of_a_list_are_reported(with_roles):

@@ -31,13 +31,3 @@ def test_a_list_uses_an_index_that_begins_with_what_its_condition_fixes(with_rol
                 session.execute(f"INSERT INTO issues VALUES ({number}); SELECT outbox.flush()")
                 assert (session.execute(scans).fetchone()[0] > 0) == is_usable, condition
     assert [data["notes"] for data in roles.data(with_roles)] == [[1]] * len(CONDITIONS)
-
-
-def test_a_deferrable_key_gets_a_warning_unless_the_rule_coalesces(with_roles):
-    def warns(sql):
-        return roles.warnings(with_roles, "bob", sql) == ['the key of table "t" is deferrable']
-
-    assert not warns("CREATE TABLE t (pos int PRIMARY KEY, n int UNIQUE DEFERRABLE); SELECT outbox.track('t')")
-    assert warns("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (pos) DEFERRABLE")
-    assert warns("SELECT outbox.untrack('t'), outbox.track('t')")
-    assert not warns("""SELECT outbox.track('t', '{"coalesce": true}')""")

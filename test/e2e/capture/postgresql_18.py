@@ -147,13 +147,13 @@ def test_a_rule_runs_as_its_owner_under_the_role_that_queued_a_trigger(pg: Postg
 
 
 @pytest.mark.parametrize("kind", ["STORED", "VIRTUAL"])
-def test_set_expression_warns_if_a_rule_uses_the_column(pg: Postgres, kind: str) -> None:
-    pg.execute(f"CREATE TABLE t (id int PRIMARY KEY, pin int, n int GENERATED ALWAYS AS (id) {kind})")
-    changed = 'this change alters the data of table "t" without events'
+def test_set_expression_makes_an_event_if_a_rule_uses_the_column(pg: Postgres, kind: str) -> None:
+    pg.execute(f"CREATE TABLE t (id int PRIMARY KEY, pin int, n int GENERATED ALWAYS AS (id) {kind}); INSERT INTO t VALUES (1, 2)")
     exposed = 'published column "n" of table "t" is generated from a hidden one'
-    for columns, expression, warnings in ("id", "pin", []), ("id, n", "-id", [changed]), ("id, n", "pin", [changed, exposed]):
+    for count, (columns, expression, warnings) in enumerate((("id", "pin", []), ("id, n", "-id", []), ("id, n", "pin", [exposed]))):
         roles.track(pg, "postgres", "t", columns=columns)
         assert roles.warnings(pg, "postgres", f"ALTER TABLE t ALTER n SET EXPRESSION AS ({expression})") == warnings
+        assert pg.execute("SELECT event_type FROM outbox.event") == count * [("outbox.uncaptured",)]
 
 
 @pytest.mark.parametrize("change", ["ALTER twice SET EXPRESSION AS (n + n)", "ADD CONSTRAINT has_n NOT NULL n NOT VALID"])

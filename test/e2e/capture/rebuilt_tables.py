@@ -68,13 +68,13 @@ def test_swapping_back_track_and_untrack_end_the_problem(pg: Postgres) -> None:
     migrate(pg, COPY, *SWAP, *SWAP)
     assert replaced(pg) == []
     assert migrate(pg, f"DROP TABLE orders; {CREATE}; SELECT outbox.track('orders')") == [
-        'new rule of table "orders" publishes previously hidden columns: card']
+        'new rule of table "orders" publishes previously hidden columns: ["card"]']
     assert migrate(pg, f"DROP TABLE orders; {CREATE}; SELECT outbox.untrack('orders')") == []
     assert replaced(pg) == [] and pg.execute("TABLE outbox.vacated_name") == []
 
 
 def test_a_copy_with_a_rule_that_hides_less_gets_a_warning(pg: Postgres) -> None:
-    exposed = 'new rule of table "orders" publishes previously hidden columns: card'
+    exposed = 'new rule of table "orders" publishes previously hidden columns: ["card"]'
     assert migrate(pg, COPY, "SELECT outbox.track('copy')", "DROP TABLE orders; ALTER TABLE copy RENAME TO orders") == [exposed]
     pg.run_client("pg_dump", "--clean", "--table=app.orders", "--file", pg.directory / "dump")
     migrate(pg, """SELECT outbox.alter_rule('orders', '{"exclude": "card"}')""")

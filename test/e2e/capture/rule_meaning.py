@@ -75,3 +75,17 @@ def test_a_condition_follows_a_column_that_is_named_like_its_table(pg):
     roles.track(pg, "postgres", "email", entity_id="id", condition="email IS NOT NULL")
     pg.execute("ALTER TABLE email RENAME email TO address")
     assert pg.value("SELECT rule ->> 'condition' FROM outbox.rules") == "address IS NOT NULL"
+
+
+def test_sql_that_shows_a_whole_row_keeps_hiding_its_secrets(pg):
+    pg.execute("""CREATE TABLE payment (id int PRIMARY KEY, card text, payer int); CREATE TABLE payer (id int, pin text);
+                  SELECT outbox.track('payment', $${"exclude": ["card"], "serialize": false, "enrich": {
+                      "row": "to_jsonb($1) - 'card'", "who": "SELECT to_jsonb(p) - ARRAY['a', 'pin'] FROM payer p"}}$$)""")
+    for rename in "payment RENAME card TO pan", "payer RENAME pin TO code":
+        with pytest.raises(psycopg.errors.DependentObjectsStillExist, match="could make the rule"):
+            pg.execute(f"ALTER TABLE {rename}")
+    pg.execute("""SELECT outbox.alter_rule('payment', $${"enrich": {"row": "to_jsonb($1) - 'card' - 'pan'"}}$$);
+                  ALTER TABLE payment RENAME card TO pan; ALTER TABLE payment ADD api_token text;
+                  INSERT INTO payment VALUES (1, 'secret', 2, 'secret')""")
+    assert pg.value("SELECT payload -> 'data' -> 'row' FROM outbox.event WHERE entity_type = 'payment'") == {
+        "id": 1, "payer": 2, "api_token": None}

@@ -76,8 +76,9 @@ def test_a_dropped_trigger_is_reported_until_the_rule_is_restored(pg: Postgres) 
 def test_track_and_untrack_end_the_problem_for_an_owner_with_only_their_grants(pg: Postgres) -> None:
     pg.execute("GRANT USAGE ON SCHEMA outbox TO app; GRANT EXECUTE ON FUNCTION outbox.track, outbox.untrack TO app")
     pg.execute(DROP_BOTH)
-    assert warnings_of(pg, "SELECT outbox.track('orders')") == [
-        'new rule of table "orders" publishes previously hidden columns: card']
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match=r'would publish hidden columns: \["card"\]'):
+        warnings_of(pg, "SELECT outbox.track('orders')")
+    assert warnings_of(pg, """SELECT outbox.track('orders', '{"entity": "orders", "include": "card"}')""") == []
     assert problems(pg) == []
     for drop in (DROP_BOTH, DROP_ROW, "SELECT"):
         pg.execute(f"SELECT outbox.track('orders'); {drop}")
@@ -117,10 +118,11 @@ def test_the_hint_fits_what_has_become_of_the_trigger(pg: Postgres) -> None:
     assert problems(pg) == [] and captures_by_its_rule(pg)
 
 
-def test_the_repair_warns_of_columns_that_may_hold_hidden_values(pg: Postgres) -> None:
+def test_the_repair_hides_columns_that_may_hold_hidden_values(pg: Postgres) -> None:
     pg.execute(DROP_BOTH)
     pg.execute("ALTER TABLE orders RENAME card TO former; ALTER TABLE orders ADD card text")
-    assert warnings_of(pg, REPAIR, "postgres") == ['events of table "orders" will include column "former"']
+    assert warnings_of(pg, REPAIR, "postgres") == []
+    assert captures_by_its_rule(pg)
 
 
 def test_a_hidden_name_is_remembered_across_the_repair(pg: Postgres) -> None:

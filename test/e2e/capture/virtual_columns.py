@@ -43,7 +43,8 @@ def either(priced, request):
 
 
 def track(pg, rule, table="priced"):
-    return [notice.message for notice in roles.notices(pg, "postgres", "SELECT outbox.track(%s, %s)", (table, json.dumps(rule)))]
+    call = "SELECT set_config('outbox.replace_rules', 'on', true), outbox.track(%s, %s)"
+    return [notice.message for notice in roles.notices(pg, "postgres", call, (table, json.dumps(rule)))]
 
 
 def events(pg, fields, *transactions):
@@ -87,13 +88,6 @@ def test_a_value_that_the_sql_removes_does_not_return_in_a_virtual_column(priced
                                ({"exclude": "b"}, "(SELECT to_jsonb(r) FROM (SELECT $1.*) AS r)", None)]:
         track(priced, hiding | {"enrich": {"shown": sql}})
         assert events(priced, f"{DATA} #> '{{shown,total}}'", LIFE[0], LIFE[-1])[0] == total, sql
-
-
-def test_a_key_that_is_generated_from_a_hidden_column_gets_a_warning(priced):
-    warning = 'key column "total" of table "priced" is generated from a hidden one'
-    for key in "entity_id", "ordering_key", "initiator_id":
-        assert warning not in track(priced, {key: "total"})
-        assert warning in track(priced, {key: "total", "mask": {"b": "redact"}})
 
 
 def test_the_keys_of_a_rule_can_name_them(either):
@@ -156,6 +150,16 @@ def test_backfills_previews_and_schemas_have_them(either):
     assert {name for name, in either.execute("SELECT name FROM outbox.payload_columns('priced')")} == set(expected)
 
 
+def test_a_backfill_and_reconcile_build_the_row_as_capture_does(priced):
+    roles.install(priced).execute("""ALTER TABLE priced ADD ratio int GENERATED ALWAYS AS (a / b) VIRTUAL, ADD updated_at timestamptz;
+                                     INSERT INTO priced (id, a, b, updated_at) VALUES (1, 2, 0, now())""")
+    track(priced, {"exclude": ["total"], "enrich": {"row": "to_jsonb($1) - 'b' - 'updated_at'"}})
+    backfilled, = roles.backfill(priced, "postgres", "priced")
+    priced.execute("SET session_replication_role = replica; UPDATE priced SET a = 3, updated_at = now() + '1 hour'; RESET ALL")
+    reconciled, = events(priced, DATA, "SELECT outbox.reconcile('priced', now())")
+    assert (backfilled["row"], reconciled["row"]) == ({"id": 1, "a": 2, "total": None, "ratio": None}, {"id": 1, "a": 3, "total": None, "ratio": None})
+
+
 def test_a_backfill_computes_them_for_the_when_of_a_manual_trigger(priced):
     roles.install(priced).execute("""
         INSERT INTO priced VALUES (1, 2, 3), (2, 1, 1);
@@ -202,9 +206,9 @@ def test_a_failure_keeps_no_unpublished_input_and_a_deleted_row_needs_none(price
 
 def test_a_rule_follows_their_migrations(either):
     track(either, NAMED | {"condition": "total > 0", "enrich": {"again": "$1.total"}})
-    assert events(either, DATA, LIFE[0], "ALTER TABLE priced RENAME total TO sum",
-                  "ALTER TABLE priced ALTER sum SET EXPRESSION AS (a + b)", LIFE[2]) == [
-        {"id": 1, "total": 6, "again": 6}, {"id": 1, "sum": 7, "again": 7}]
+    before, told, after = events(either, DATA, LIFE[0], "ALTER TABLE priced RENAME total TO sum",
+                                 "ALTER TABLE priced ALTER sum SET EXPRESSION AS (a + b)", LIFE[2])
+    assert (before, told["reason"], after) == ({"id": 1, "total": 6, "again": 6}, "ALTER TABLE", {"id": 1, "sum": 7, "again": 7})
     with pytest.raises(psycopg.errors.DependentObjectsStillExist, match="break the rule"):
         either.execute("ALTER TABLE priced DROP b CASCADE")
 

@@ -103,7 +103,7 @@ PATHS = {
 
 
 def outcome(pg, publish, actor, preparation, statement):
-    roles.run(pg, "bob", f"DROP TABLE IF EXISTS t; {preparation}")
+    roles.run(pg, "bob", f"SET outbox.replace_rules = on; DROP TABLE IF EXISTS t; {preparation}")
     start = len(pg.log_text())
 
     def seen():

@@ -60,7 +60,7 @@ def test_backfill_and_reconcile_see_every_row_of_their_table(pg):
                 on_failure="record")
     pg.execute("UPDATE bob.secret SET id = id + 10 WHERE id = 2; INSERT INTO bob.item VALUES (1)")
     reconciled = roles.run(pg, "bob", "SELECT entity_id, event_type FROM outbox.reconcile('secret', '2000-01-01')")
-    assert reconciled == [("12", "secret.updated"), ("1", "secret.updated")]
+    assert reconciled == [("2", "secret.deleted"), ("12", "secret.created"), ("1", "secret.updated")]
     assert [row["id"] for row in roles.backfill(pg, "bob", "secret")] == [1, 12]
 
 

@@ -162,8 +162,8 @@ def test_ddl_is_refused_only_if_it_would_change_a_rule(pg):
                   CREATE TABLE log_1 PARTITION OF log FOR VALUES FROM (0) TO (9); INSERT INTO log VALUES (1); DROP TABLE log_1""")
     releases.update(pg)
     pg.execute("ALTER TABLE account RENAME password TO secret; INSERT INTO account VALUES (1, 'Ada', 'hidden', 'red')")
-    assert pg.execute("SELECT payload -> 'data' FROM outbox.event ORDER BY id") == [
-        ({"id": 1},), ({"id": 1, "name": "Ada", "color": "red"},)]
+    inserted, dropped, account = (data for data, in pg.execute("SELECT payload -> 'data' FROM outbox.event ORDER BY id"))
+    assert (inserted, dropped["reason"], account) == ({"id": 1}, "DROP TABLE", {"id": 1, "name": "Ada", "color": "red"})
 
 
 @pytest.mark.parametrize("release", [LATEST])
