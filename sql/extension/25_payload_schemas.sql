@@ -20,7 +20,7 @@ BEGIN
         WHEN style = 'null' THEN '{"type": "null", "description": "masked"}'
         WHEN style = 'redact' THEN '{"type": "string", "description": "redacted"}'
         WHEN style = 'sha256' THEN '{"type": "string", "description": "sha256"}'
-        WHEN style = 'string' THEN '{"type": "string", "description": "numeric string"}'
+        WHEN style = 'string' AND type = ANY ('{int8, numeric}'::regtype[]) THEN '{"type": "string", "description": "numeric string"}'
         WHEN type = 'bool'::regtype THEN '{"type": "boolean"}'
         WHEN type = ANY ('{int2, int4, int8}'::regtype[]) THEN '{"type": "integer"}'
         WHEN type = ANY ('{float4, float8, numeric}'::regtype[]) THEN '{"type": ["number", "string"], "pattern": "^(NaN|-?Infinity)$"}'
@@ -31,10 +31,10 @@ BEGIN
                                        '{"pattern": "^-?infinity$| BC$|^[0-9]{5,}-"}'::jsonb))
         -- PostgreSQL does not enforce the number of dimensions.
         WHEN t.typsubscript = 'array_subscript_handler'::regproc THEN jsonb_build_object(
-            'type', 'array', 'items', jsonb_build_object('anyOf', jsonb_build_array(outbox.value_schema(t.typelem), '{"type": "array"}'::jsonb)))
+            'type', 'array', 'items', jsonb_build_object('anyOf', jsonb_build_array(outbox.value_schema(t.typelem, true, style), '{"type": "array"}'::jsonb)))
         WHEN t.typtype = 'c' OR type = 'record'::regtype THEN (
             SELECT jsonb_build_object('type', 'object', 'required', coalesce(jsonb_agg(attname ORDER BY attname), '[]'),
-                                      'properties', coalesce(jsonb_object_agg(attname, outbox.value_schema(atttypid)), '{}'))
+                                      'properties', coalesce(jsonb_object_agg(attname, outbox.value_schema(atttypid, true, style)), '{}'))
               FROM pg_attribute WHERE attrelid = t.typrelid AND attnum > 0 AND NOT attisdropped)
         WHEN type = 'json'::regtype OR EXISTS (SELECT FROM pg_cast WHERE castsource = type AND casttarget = 'json'::regtype) THEN '{}'
         WHEN t.typtype = 'e' THEN jsonb_build_object('type', 'string', 'enum', to_jsonb(
@@ -75,7 +75,46 @@ CREATE OR REPLACE FUNCTION outbox.payload_schema(target regclass) RETURNS jsonb
                    jsonb_agg(name ORDER BY name COLLATE "C") FILTER (WHERE part = 'data')
               FROM members) AS parts (data, previous, names)
 $$;
-COMMENT ON FUNCTION outbox.payload_schema IS 'Internal. Returns the JSON Schema of the row events of a tracked table.';
+COMMENT ON FUNCTION outbox.payload_schema IS
+    'Internal. Returns the JSON Schema of the row events of a tracked table, in the form that contracts store and compare.';
+
+-- An enum is open, so that an event with a new value is valid for the earlier versions. Generators of types ignore a "type"
+-- beside "anyOf".
+CREATE OR REPLACE FUNCTION outbox.published_value_schema(schema jsonb) RETURNS jsonb
+    LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN CASE
+        WHEN schema ? 'enum' THEN schema - 'enum' || jsonb_build_object('examples', jsonb_path_query_array(schema, '$.enum[*] ? (@ != null)'))
+        WHEN schema ? 'anyOf' THEN schema - 'type' || jsonb_build_object('anyOf',
+            (SELECT jsonb_agg(choice || '{"type": "string"}') FROM jsonb_array_elements(schema -> 'anyOf') AS choice)
+            || CASE WHEN schema -> 'type' ? 'null' THEN '[{"type": "null"}]' ELSE '[]' END::jsonb)
+        WHEN schema #> '{items, anyOf}' IS NOT NULL
+        THEN jsonb_set(schema, '{items, anyOf, 0}', outbox.published_value_schema(schema #> '{items, anyOf, 0}'))
+        WHEN schema -> 'properties' <> '{}' THEN jsonb_set(schema, '{properties}',
+            (SELECT jsonb_object_agg(key, outbox.published_value_schema(value)) FROM jsonb_each(schema -> 'properties')))
+        ELSE schema END;
+END
+$$;
+COMMENT ON FUNCTION outbox.published_value_schema IS 'Internal. Does for one value what outbox.published_schema() does.';
+
+-- An event has every field, or it is marked as truncated and has at least the key. Generators of types understand that as
+-- "anyOf", but not as "if". The event of a TRUNCATE has no row.
+CREATE OR REPLACE FUNCTION outbox.published_schema(stored jsonb, operation text, key jsonb) RETURNS jsonb
+    LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN operation = 'truncate' OR fields IS NULL THEN schema
+                ELSE jsonb_set(schema, '{properties}', (schema -> 'properties') || jsonb_build_object(
+                         'data', data || jsonb_build_object('required', ARRAY(SELECT name FROM jsonb_array_elements_text(fields) AS name
+                                                                               WHERE key ? name)),
+                         'truncated', '{"type": "boolean"}'::jsonb, 'omitted', '{"type": "array", "items": {"type": "string"}}'::jsonb))
+                     || jsonb_build_object('anyOf', jsonb_build_array(
+                            jsonb_build_object('type', 'object', 'required', '["data"]'::jsonb, 'properties', jsonb_build_object(
+                                'data', data || jsonb_build_object('required', fields), 'truncated', '{"const": false}'::jsonb)),
+                            '{"type": "object", "required": ["truncated"], "properties": {"truncated": {"const": true}}}'::jsonb)) END
+      FROM outbox.published_value_schema(stored - '{if, else, x-entity}'::text[]) AS schema,
+           LATERAL (SELECT stored #> '{else, properties, data, required}', schema #> '{properties, data}') AS parts (fields, data)
+$$;
+COMMENT ON FUNCTION outbox.published_schema IS
+    'Internal. Turns a result of outbox.payload_schema(), which an earlier release may have stored, into the schema that users get.';
 
 -- This compiles no rule, so it neither locks a table nor fails on a broken rule.
 CREATE OR REPLACE FUNCTION outbox.captured_types_of(tracked regclass) RETURNS TABLE (entity text, prefix text, contract text, operation text, event_type text)

@@ -41,6 +41,9 @@ CREATE OR REPLACE FUNCTION outbox.breaking_changes(old jsonb, new jsonb, path te
 $$;
 COMMENT ON FUNCTION outbox.breaking_changes IS 'Internal. Returns the rows of outbox.schema_breaks() as sentences.';
 
+-- A stored schema also has the entity, as "x-entity". One without it comes from a release whose rules hid no secrets, so the
+-- version after it is never refused.
+--
 -- The library reads the error's CONSTRAINT: while a transaction has only dropped NOT NULL, rows without nulls can be captured.
 CREATE OR REPLACE FUNCTION outbox.record_contract(tracked regclass) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -55,10 +58,11 @@ DECLARE
     problem text;
     only_nullability boolean;
 BEGIN
-    SELECT prefix, contract, jsonb_object_agg(event_type, operation ORDER BY operation = 'truncate', operation), outbox.payload_schema(tracked)
+    SELECT prefix, contract, jsonb_object_agg(event_type, operation ORDER BY operation = 'truncate', operation),
+           outbox.payload_schema(tracked) || jsonb_build_object('x-entity', min(entity))
       INTO new.name, level, new.event_types, new.schema FROM outbox.captured_types_of(tracked) GROUP BY 1, 2;
     -- The other rules are read only if another table has had the prefix.
-    IF EXISTS (SELECT FROM outbox.schema_history WHERE source = 'rule' AND name = new.name AND target <> table_name) THEN
+    IF EXISTS (SELECT FROM outbox.schema_history WHERE source = 'rule' AND name = new.name AND target IS DISTINCT FROM table_name) THEN
         SELECT target INTO problem FROM outbox.captured_types() WHERE prefix = new.name AND target <> tracked AND contract IS NOT NULL;
         IF FOUND THEN
             RAISE duplicate_object USING MESSAGE = format('table %s already has a contract for the prefix "%s"', problem, new.name),
@@ -67,9 +71,19 @@ BEGIN
     END IF;
     SELECT * INTO old FROM outbox.schema_history WHERE (source = 'rule' AND name = new.name OR target = table_name)
      ORDER BY created_at DESC LIMIT 1;
-    IF (old.schema, old.event_types) = (new.schema, new.event_types) THEN
-        UPDATE outbox.schema_history SET target = table_name WHERE source = 'rule' AND name = new.name AND target <> table_name;
+    UPDATE outbox.schema_history SET target = table_name
+     WHERE source = 'rule' AND name = new.name AND target IS DISTINCT FROM table_name;
+    IF (new.schema - ARRAY(SELECT 'x-entity' WHERE NOT old.schema ? 'x-entity'), new.event_types) = (old.schema, old.event_types) THEN
+        UPDATE outbox.schema_history SET schema = new.schema
+         WHERE (source, name, version) = ('rule', old.name, old.version) AND schema <> new.schema;
         RETURN;
+    END IF;
+    -- A tool that resets a database drops the table, and replays its migrations from the first version on.
+    IF NOT old.schema ? 'x-entity'
+       OR old.target IS NULL AND coalesce((SELECT sum(pg_relation_size(relid)) FROM pg_partition_tree(tracked)), pg_relation_size(tracked)) = 0
+          AND EXISTS (SELECT FROM outbox.schema_history
+                       WHERE source = 'rule' AND name = new.name AND schema - 'x-entity' = new.schema - 'x-entity') THEN
+        level := 'versioned';
     END IF;
     -- It is enough to be compatible with the newest version from before this transaction, so an added column can still be hidden.
     FOR baseline IN
@@ -85,7 +99,10 @@ BEGIN
     END LOOP;
     IF level = 'compatible' AND old.version IS NOT NULL AND NOT is_net_compatible THEN
         WITH changes AS (
-            SELECT *, 1 AS part FROM outbox.schema_breaks(old.schema, new.schema) WITH ORDINALITY
+            SELECT *, 1 AS part FROM outbox.schema_breaks(old.schema - 'x-entity', new.schema - 'x-entity') WITH ORDINALITY
+            UNION ALL
+            SELECT 'the entity', format('changes from %s to %s', old.schema -> 'x-entity', new.schema -> 'x-entity'), false, 0, 0
+             WHERE old.schema -> 'x-entity' <> new.schema -> 'x-entity'
             UNION ALL
             SELECT 'event type ' || type, 'is removed', false, place, 2
               FROM jsonb_object_keys(old.event_types) WITH ORDINALITY AS t (type, place) WHERE NOT new.event_types ? type
@@ -143,14 +160,15 @@ CREATE OR REPLACE FUNCTION outbox.event_schema(event_type text, version integer 
 DECLARE
     schemas jsonb;
 BEGIN
-    -- The event of a TRUNCATE has no row.
-    SELECT jsonb_agg(DISTINCT CASE operation WHEN 'truncate' THEN schema - '{if, else}'::text[] ELSE schema END) INTO schemas
-      FROM (SELECT operation, outbox.payload_schema(target) FROM outbox.captured_types() AS c WHERE c.event_type = $1 AND $2 IS NULL
+    SELECT jsonb_agg(DISTINCT CASE operation WHEN 'emit' THEN schema ELSE outbox.published_schema(schema, operation, key) END) INTO schemas
+      FROM (SELECT operation, outbox.payload_schema(target), target::text FROM outbox.captured_types() AS c
+             WHERE c.event_type = $1 AND $2 IS NULL
             UNION ALL
-            SELECT event_types ->> $1, schema FROM outbox.schema_history AS h WHERE event_types ? $1 AND h.version = $2
+            SELECT event_types ->> $1, schema, target FROM outbox.schema_history AS h WHERE event_types ? $1 AND h.version = $2
             UNION ALL
-            (SELECT source, schema FROM outbox.schema_history AS h WHERE source = 'emit' AND name = $1 AND $2 IS NULL ORDER BY h.version DESC LIMIT 1)
-           ) AS found (operation, schema)
+            (SELECT source, schema, NULL FROM outbox.schema_history AS h WHERE source = 'emit' AND name = $1 AND $2 IS NULL ORDER BY h.version DESC LIMIT 1)
+           ) AS found (operation, schema, table_name)
+      LEFT JOIN LATERAL (SELECT rule -> 'entity_id' FROM outbox.rules WHERE target = to_regclass(table_name) LIMIT 1) AS r (key) ON true
      WHERE schema IS NOT NULL;
     IF schemas IS NULL THEN
         RAISE undefined_object USING MESSAGE = format('event type "%s" has no schema%s', $1, ' of version ' || $2),

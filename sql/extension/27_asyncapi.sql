@@ -96,11 +96,11 @@ CREATE OR REPLACE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS
     ), captured AS MATERIALIZED (
         SELECT c.* FROM outbox.captured_types() AS c, destination WHERE outbox.may_publish(id, event_type, entity)
     ), tables AS MATERIALIZED (
-        SELECT target, outbox.schema_or_warning(target) AS schema FROM captured GROUP BY target
+        SELECT target, outbox.schema_or_warning(target) AS schema,
+               (SELECT rule -> 'entity_id' FROM outbox.rules AS r WHERE r.target = captured.target LIMIT 1) AS key
+          FROM captured GROUP BY target
     ), sources AS (
-        -- The event of a TRUNCATE has no row.
-        SELECT event_type, entity, CASE operation WHEN 'truncate' THEN schema - '{if, else}'::text[] ELSE schema END AS schema
-          FROM captured JOIN tables USING (target)
+        SELECT event_type, entity, outbox.published_schema(schema, operation, key) AS schema FROM captured JOIN tables USING (target)
          UNION ALL
         SELECT name, NULL, schema
           FROM (SELECT DISTINCT ON (name) * FROM outbox.schema_history WHERE source = 'emit' ORDER BY name, version DESC) AS newest, destination
