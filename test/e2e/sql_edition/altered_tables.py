@@ -104,7 +104,7 @@ def test_an_old_snapshot_can_write_after_a_type_was_replaced_and_the_table_was_t
 
 
 @pytest.mark.core
-def test_a_replaced_column_and_a_copy_of_a_hidden_one_get_one_warning_per_transaction(ann):
+def test_a_replaced_column_gets_one_warning_per_transaction_and_a_copy_of_a_hidden_one_is_hidden(ann):
     details = []
     ann.add_notice_handler(lambda notice: details.append(notice.message_detail))
     create(ann, "listed", {"columns": ["id", "a"], "workspace_id": "z"})
@@ -116,7 +116,7 @@ def test_a_replaced_column_and_a_copy_of_a_hidden_one_get_one_warning_per_transa
     migrate(ann, "t", ["ADD secret_new text", "ADD password text", "ADD words text GENERATED ALWAYS AS (secret) STORED",
                        "ADD secretary text GENERATED ALWAYS AS (a) STORED"])
     assert published(ann, "t") == "id a z secretary"
-    assert [detail.split(": ")[1] for detail in details] == ["z, a.", "secret_new, password, words."]
+    assert [detail.split(": ")[1] for detail in details if detail] == ["z, a."]
     ann.execute(call("alter_rule", "listed", {"columns": ["id", "a"]}))
     details.clear()
     assert (published(ann, "listed"), details) == ("id a", [])
@@ -180,7 +180,7 @@ def test_a_lost_key_warns_and_a_cloned_or_dropped_table_harms_no_other(ann):
     ((trigger,),) = ann.execute("SELECT pg_get_triggerdef(oid) FROM pg_trigger WHERE tgname = '!outbox_capture'")
     ann.execute(f"CREATE TABLE clone (LIKE u INCLUDING ALL); {trigger.replace('public.u', 'clone')}")
     assert published(ann, "clone") == "id a z" and "another table uses it too" in warnings[-1]
-    ann.execute(call("track", "clone", {"columns": ["id"]}))
+    ann.execute(call("track", "clone", {"entity": "clone", "columns": ["id"]}))
     assert (published(ann, "clone"), published(ann, "u")) == ("id", "id a z")
     assert ann.execute("SELECT count(*) FROM pg_proc WHERE proname ~ '^capture_[0-9a-f]{12}$'").fetchone() == (2,)
 
@@ -225,14 +225,6 @@ def test_the_first_write_sees_the_default_of_a_column_that_the_stored_row_lacks(
     assert take(ann, "payload") == events
 
 
-def test_an_excluded_key_gets_a_warning_unless_the_rule_names_it(ann):
-    warnings = warnings_of(ann)
-    ann.execute(f"CREATE TABLE t (key text PRIMARY KEY, n int); {call('track', 't', {'exclude': 'key', 'entity_id': 'key'})}")
-    assert warnings == []
-    ann.execute(call("track", "t", {"exclude": "key"}))
-    assert warnings == ['events of table public.t have the excluded column "key" as their entity_id']
-
-
 def test_recording_each_migration_hides_a_renamed_copy_and_waits_for_a_replaced_key(ann):
     create(ann, "t", {"exclude": ["secret"], "entity_id": "a", "ordering_key": "z"})
     for steps in (["ADD tmp text DEFAULT 'SECRET'"], ["DROP secret", "RENAME tmp TO secret_text"], ["DROP a, DROP z"],
@@ -248,7 +240,7 @@ def test_the_warnings_after_a_migration_wait_for_no_table(pg, ann):
     warnings = warnings_of(ann)
     for table in "locked", "t":
         create(ann, table)
-        migrate(ann, table, ["ADD password text"])
+        migrate(ann, table, ["DROP id, ADD PRIMARY KEY (a)"])
     with pg.connect(user="ann", autocommit=False) as other:
         other.execute("LOCK locked")
         ann.execute("SELECT outbox.record_migration(), outbox.warn_of_rules()")

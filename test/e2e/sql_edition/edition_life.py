@@ -35,7 +35,8 @@ def test_what_it_lacks_is_an_error_or_on_request_a_warning(pg):
         warnings = warnings_of(ann)
         ann.execute(TABLE)
         lacking = {'"coalesce"': call("track", "t", {"coalesce": True}), '"mask"': call("track", "t", {"mask": {"note": "null"}}),
-                   '"condition"': call("track", "t", {"condition": "id < 0"}), "create_relay": "SELECT outbox.create_relay('r')"}
+                   '"condition"': call("track", "t", {"condition": "id < 0", "mask": None}),
+                   "create_relay": "SELECT outbox.create_relay('r')"}
         for number, (name, sql) in enumerate(lacking.items()):
             with pytest.raises(psycopg.errors.FeatureNotSupported, match=f"does not support .*{name}.*\nHINT"):
                 ann.execute(sql)

@@ -14,7 +14,8 @@ from harness.sql_edition import call
 from harness.trigger_cases import ISSUE_CHANGES, ISSUES, RULES, SOFT_DELETE_COLUMNS
 
 EVENTS = """SELECT payload::text, event_type, entity_type, entity_id, ordering_key, workspace_id, project_id, initiator_id,
-                   initiator_type, schema_version, headers FROM outbox.event ORDER BY id OFFSET %s"""
+                   initiator_type, schema_version, headers FROM outbox.event
+             WHERE event_type <> 'outbox.uncaptured' ORDER BY id OFFSET %s"""     # only the extension sees DDL
 OWN_TYPES = """CREATE TYPE mood AS ENUM ('low', 'a "b"', 'NULL'); CREATE TYPE pair AS (n int, mood mood);
                CREATE DOMAIN amount AS bigint; CREATE DOMAIN flag AS boolean; CREATE DOMAIN raised_flag AS flag DEFAULT true"""
 VALUES = {
@@ -24,6 +25,7 @@ VALUES = {
     "interval": ["1 day", "24 hours"], "tstzrange": ["[2024-01-01 00:00+00,)", "empty"], "jsonb": ["null", '{"a": [1.0]}', '"s"'],
     "json": ['{"b":1,"b":2}', "null"], "int[]": ["{1}", "[0:0]={1}", "{}"], "mood": ["low", 'a "b"'], "amount": ["0", "5"],
     "mood[]": ['{low,"NULL"}', "{}"], "pair": ["(1,low)", "(,)"], "pair[]": ['{"(1,low)"}'], "point": ["(1,2)", "(1,3)"],
+    "bigint[]": ["{9007199254740993}", "{{1},{2}}"],
 }
 # Those that the generated code or the defaults of a rule could confuse.
 NAMES = ["deleted_at", "workspace_id", "project_id", "initiator_id", "data", "event_type", "new", "loop", "found", "Mixed Case",

@@ -69,7 +69,7 @@ def test_an_update_from_1_5_keeps_rules_hidden_names_and_events(pg, ann):
     ann.execute(sql_edition.released_script("1.5"))
     track_tables(ann, "t")
     ann.execute("ALTER TABLE t RENAME secret TO b; INSERT INTO t DEFAULT VALUES; ALTER TABLE t RENAME b TO c")
-    rules, events = "SELECT * FROM outbox.rules", "SELECT to_json(e)::text FROM outbox.event AS e"
+    rules, events = "SELECT target, rule FROM outbox.rules", "SELECT to_json(e)::text FROM outbox.event AS e"
     before = pg.execute(rules), pg.execute(events)
     ann.execute(minified(SCRIPT))
     assert (pg.execute(rules), pg.execute(events)) == before

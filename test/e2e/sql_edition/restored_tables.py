@@ -141,7 +141,7 @@ def test_a_suspect_is_no_key_and_is_omitted_until_the_table_is_tracked_again(pg)
         assert "are left out: a, id." in notices[-1]
         assert published(write(copy, "t")) == 2 * [["a", "id"]]
         assert "are left out: b." in notices[-1] and "outbox.track()" in notices[-1]
-        copy.execute(call("track", "t", {}))
+        copy.execute(call("track", "t", {"include": "b", "workspace_id": "a"}))
         notices.clear()
         assert (published(write(copy, "t")), notices) == (2 * [["a", "b", "id"]], [])
         copy.execute("SELECT outbox.untrack(target) FROM outbox.rules")

@@ -68,19 +68,20 @@ def test_a_trigger_that_does_not_fire_is_reported_until_it_is_repaired(pg):
         assert capture_problems(pg, repair) == []
 
 
-def test_an_omitted_column_is_reported_before_and_after_a_write_and_no_lock_is_awaited(pg):
-    (problem,) = capture_problems(pg, "ALTER TABLE t ADD api_token text")
-    assert problem.startswith("degraded | rule needs review | table public.t: ") and "api_token" in problem
+def test_a_changed_key_is_reported_before_and_after_a_write_and_no_lock_is_awaited(pg):
+    (problem,) = capture_problems(pg, "ALTER TABLE t ADD a int; " + call("track", "t", {"ordering_key": "a"})
+                                  + "; ALTER TABLE t DROP a, ADD api_token text")
+    assert problem.startswith("degraded | rule needs review | table public.t: ") and "ordering_key" in problem
     with pg.connect() as migration, migration.transaction():
         migration.execute("LOCK t")
         roles.run(pg, "bob", "SET statement_timeout = '5s'; SELECT outbox.health()")
     assert capture_problems(pg, "INSERT INTO t VALUES (1)") == [problem]
     ((_, repair),) = blocks(problem_sections()["rule needs review"])
     assert capture_problems(pg, repair.replace("issues", "t")) == []
-    assert pg.value("SELECT rule -> 'exclude' FROM outbox.rules") == ["api_token"]
+    assert pg.value("SELECT hidden FROM outbox.rules") == ["api_token"]
     assert capture_problems(pg, "SET outbox.on_unsupported = warn;" + call("track", "t", {"condition": "id > 0"})) == [
         "degraded | capture disabled | table public.t: its rule has an unsupported key that can hide data, so it makes no events"]
-    keyless = call("track", "t", {"columns": ["id"]}) + "; ALTER TABLE t DROP id"
+    keyless = call("track", "t", {"columns": ["id"], "condition": None}) + "; ALTER TABLE t DROP id"
     assert capture_problems(pg, keyless)[0] == (
         "failing | capture disabled | table public.t: its rule has neither a key nor a column left")
 

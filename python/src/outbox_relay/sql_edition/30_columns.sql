@@ -109,13 +109,11 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.column_names(columns outbox.table_column[]) RETURNS text[] LANGUAGE sql IMMUTABLE
 RETURN ARRAY(SELECT name FROM unnest(columns));
 
-CREATE OR REPLACE FUNCTION outbox.looks_secret(name text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN replace(name, '_', '') ~* '(password|passwd|passwordhash|passworddigest|secret|token|apikey|secretkey|privatekey)$';
+CREATE OR REPLACE FUNCTION outbox.virtual_columns(target regclass) RETURNS text[] LANGUAGE sql STABLE
+RETURN ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = target AND attgenerated = 'v' AND NOT attisdropped);
 
--- As in the extension, a boolean or a time is no secret, whatever its name.
-CREATE OR REPLACE FUNCTION outbox.is_secret(c outbox.table_column) RETURNS boolean LANGUAGE sql STABLE
-RETURN outbox.looks_secret(c.name)
-   AND NOT EXISTS (SELECT FROM pg_type WHERE c.base_type IN (oid, typarray) AND typcategory IN ('B', 'D'));
+CREATE OR REPLACE FUNCTION outbox.name_of(target regclass) RETURNS text[] LANGUAGE sql STABLE
+RETURN (pg_identify_object_as_address('pg_class'::regclass, target, 0)).object_names;
 
 -- The columns in the expression of a generated one.
 CREATE OR REPLACE FUNCTION outbox.inputs_of(target regclass, generated int, columns outbox.table_column[]) RETURNS text[]
@@ -124,18 +122,37 @@ RETURN ARRAY(SELECT name FROM pg_attrdef AS d JOIN pg_depend ON classid = 'pg_at
                JOIN unnest(columns) ON refobjid = target AND refobjsubid = number
               WHERE adrelid = target AND adnum = generated AND number <> generated);
 
+-- The argument of outbox.secret_columns(). "added" has the names that columns have just got.
+CREATE OR REPLACE FUNCTION outbox.described_columns(target regclass, columns outbox.table_column[], added text[]) RETURNS jsonb
+    LANGUAGE sql STABLE
+RETURN (SELECT jsonb_agg(jsonb_build_object('name', name, 'type', base_type, 'is_new', name = ANY (added), 'inputs',
+                                            CASE WHEN attgenerated <> '' THEN outbox.inputs_of(target, number, columns) END)
+                         ORDER BY number)
+          FROM unnest(columns) LEFT JOIN pg_attribute ON attrelid = target AND attnum = number);
+
 CREATE OR REPLACE FUNCTION outbox.was_altered_since_snapshot(target regclass) RETURNS boolean LANGUAGE sql
 RETURN EXISTS (SELECT FROM pg_class WHERE oid = target AND outbox.is_outdated('pg_class', xmax, ctid))
     OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = target AND outbox.is_outdated('pg_attribute', xmax, ctid));
 
 -- The columns of the primary key, else of the replica identity, else of the oldest unique index on NOT NULL columns.
+-- Old rows can have nulls despite a constraint that is NOT VALID.
 CREATE OR REPLACE FUNCTION outbox.key_of(target regclass, columns outbox.table_column[]) RETURNS text[] LANGUAGE sql STABLE
 RETURN (SELECT array_agg(c.name ORDER BY place)
           FROM pg_index CROSS JOIN unnest(indkey) WITH ORDINALITY AS k(number, place)
           LEFT JOIN unnest(columns) AS c USING (number) LEFT JOIN pg_attribute ON attrelid = target AND attnum = c.number
          WHERE indrelid = target AND indisunique AND (indisvalid OR indisprimary) AND indpred IS NULL AND place <= indnkeyatts
-         GROUP BY indexrelid HAVING bool_and(attnotnull IS TRUE)
+         GROUP BY indexrelid
+        HAVING bool_and(attnotnull IS TRUE AND NOT EXISTS (
+                   SELECT FROM pg_constraint WHERE conrelid = target AND contype = 'n' AND NOT convalidated AND conkey[1] = attnum))
          ORDER BY bool_or(indisprimary) DESC, bool_or(indisreplident) DESC, indexrelid LIMIT 1);
+
+-- Whether these columns are unique at every moment. As in the extension, those that partition the table need not be among them.
+CREATE OR REPLACE FUNCTION outbox.is_immediate_key(target regclass, numbers int[]) RETURNS boolean LANGUAGE sql STABLE
+RETURN EXISTS (
+    SELECT FROM pg_index CROSS JOIN unnest(indkey) WITH ORDINALITY AS k (number, place)
+      LEFT JOIN pg_attribute ON attrelid = target AND attnum = number LEFT JOIN pg_partitioned_table ON partrelid = target
+     WHERE indrelid = target AND indisunique AND indimmediate AND indisvalid AND indpred IS NULL AND place <= indnkeyatts
+     GROUP BY indexrelid HAVING bool_and((attnotnull AND (number = ANY (numbers) OR number = ANY (partattrs))) IS TRUE));
 
 -- Column numbers keep their meaning for as long as this stays the same. A restore into another cluster can repeat an OID.
 CREATE OR REPLACE FUNCTION outbox.identity_of(target regclass) RETURNS text LANGUAGE sql
@@ -144,6 +161,7 @@ RETURN format('%s/%s', (pg_control_system()).system_identifier, target::oid);
 CREATE OR REPLACE FUNCTION outbox.digest(value text) RETURNS text LANGUAGE sql STABLE
 RETURN encode(sha256(convert_to(value, getdatabaseencoding())), 'hex');
 
+-- Trigger functions store this value, also those that an update cannot rewrite, so its formula must stay.
 CREATE OR REPLACE FUNCTION outbox.fingerprint(target regclass, columns outbox.table_column[]) RETURNS text LANGUAGE sql
 RETURN outbox.digest(outbox.identity_of(target) || columns::text);
 
@@ -153,5 +171,19 @@ RETURN outbox.digest(outbox.identity_of(target) || columns::text);
 CREATE OR REPLACE FUNCTION outbox.cached_fingerprint(target regclass) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
     RETURN outbox.fingerprint(target, outbox.columns_of(target));
+END $$;
+
+-- What else a trigger function depends on: the table's name, the inputs of generated columns, and unique keys.
+CREATE OR REPLACE FUNCTION outbox.traits_of(target regclass) RETURNS text LANGUAGE sql
+RETURN outbox.digest(concat(
+    outbox.name_of(target),
+    (SELECT string_agg(adbin::text, '' ORDER BY adnum) FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum
+      WHERE adrelid = target AND attgenerated = 's'),
+    (SELECT string_agg(indkey::text, ',' ORDER BY indkey::text) FROM pg_index
+      WHERE indrelid = target AND indisunique AND indimmediate AND indisvalid)));
+
+CREATE OR REPLACE FUNCTION outbox.cached_traits(target regclass) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN outbox.traits_of(target);
 END $$;
 

@@ -14,6 +14,7 @@ CREATE OR REPLACE FUNCTION outbox.rule_keys() RETURNS TABLE (key text, kind text
         ('{entity_id}',                                     'columns',     false, NULL),
         ('{ordering_key, initiator_id}',                    'columns',     true,  'null'),
         ('{columns, exclude, watch, ignore}',               'column list', true,  'null'),
+        ('{include, hidden}',                               'column list', true,  NULL),
         ('{initiator_id_setting, initiator_type_setting}',  'settings',    true,  'null'),
         ('{condition, mask, data_query, previous_query}',   'hides',       true,  'null'),
         ('{variant, enrich, search_path, serialize}',       'unsupported', true,  'null'),
@@ -36,7 +37,27 @@ RETURN CASE WHEN coalesce(cardinality(names), 0) = 0 THEN 'null'
             WHEN cardinality(names) = 1 AND kind <> 'column list' THEN to_jsonb(names[1]) ELSE to_jsonb(names) END;
 
 CREATE OR REPLACE FUNCTION outbox.is_published(rule jsonb, name text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN (rule -> 'columns' = 'null' OR jsonb_exists(rule -> 'columns', name)) AND NOT jsonb_exists(rule -> 'exclude', name);
+RETURN CASE rule -> 'columns' WHEN 'null' THEN jsonb_exists(rule -> 'hidden', name) IS NOT TRUE
+            ELSE jsonb_exists(rule -> 'columns', name) END AND NOT jsonb_exists(rule -> 'exclude', name);
+
+-- A rule has the keys "include" and "hidden" only while they name a column.
+CREATE OR REPLACE FUNCTION outbox.with_list(rule jsonb, key text, names text[]) RETURNS jsonb LANGUAGE sql STABLE
+RETURN CASE WHEN cardinality(names) > 0 THEN rule || jsonb_build_object(key, names) ELSE rule - key END;
+
+CREATE OR REPLACE FUNCTION outbox.without(names text[], removed text[]) RETURNS text[] LANGUAGE sql IMMUTABLE
+RETURN ARRAY(SELECT name FROM unnest(names) AS name WHERE name <> ALL (removed));
+
+CREATE OR REPLACE FUNCTION outbox.with_hidden_secrets(rule jsonb, target regclass, columns outbox.table_column[], added text[])
+    RETURNS jsonb LANGUAGE sql STABLE
+RETURN outbox.with_list(rule, 'hidden', ARRAY(
+    SELECT column_name FROM outbox.secret_columns((outbox.name_of(target))[2], outbox.described_columns(target, columns, added), rule)
+     WHERE is_hidden));
+
+-- An entry names a setting, or one member of a setting that holds a JSON object, as in "request.jwt.claims->>sub".
+CREATE OR REPLACE FUNCTION outbox.parts_of_setting(entry text, OUT name text, OUT member text) LANGUAGE sql IMMUTABLE AS $$
+    SELECT coalesce(trim(parts[1]), entry), regexp_replace(trim(parts[2]), '^''|''$', '', 'g')
+      FROM regexp_match(entry, '^(.*?)->>(.*)$') AS parts
+$$;
 
 CREATE OR REPLACE FUNCTION outbox.is_name(value jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN jsonb_typeof(value) = 'string' AND value <> '""';
@@ -72,10 +93,12 @@ CREATE OR REPLACE FUNCTION outbox.parse_names(key text, kind text, value jsonb, 
 DECLARE
     names text[] := outbox.names_in(value);
 BEGIN
-    PERFORM outbox.require_value(coalesce(bool_and(outbox.is_name(item)), key IN ('exclude', 'ignore')), key, 'one or more names')
+    PERFORM outbox.require_value(coalesce(bool_and(outbox.is_name(item)), key IN ('exclude', 'include', 'hidden', 'ignore')),
+                                 key, 'one or more names')
        FROM jsonb_array_elements('[]' || value) AS item;
     IF kind = 'settings' THEN
-        PERFORM current_setting(name, true) FROM unnest(names) AS name;     -- fails now, not at a write, if it is restricted
+        -- It fails now, and not at a write, if the setting is restricted.
+        PERFORM current_setting((outbox.parts_of_setting(entry)).name, true) FROM unnest(names) AS entry;
     ELSE
         IF cardinality(names) = 1 AND NOT names <@ columns THEN
             names := regexp_split_to_array(names[1], ' *, *');
@@ -138,7 +161,7 @@ CREATE OR REPLACE FUNCTION outbox.default_rule(target regclass, columns outbox.t
 RETURN (SELECT jsonb_object_agg(key, default_value) FROM outbox.rule_keys() WHERE default_value IS NOT NULL)
     || (SELECT coalesce(jsonb_object_agg(CASE name WHEN 'deleted_at' THEN 'soft_delete' ELSE name END, name), '{}')
           FROM unnest(columns) WHERE name IN ('deleted_at', 'workspace_id', 'project_id', 'initiator_id'))
-    || jsonb_build_object('entity', (pg_identify_object_as_address('pg_class'::regclass, target, 0)).object_names[2],
+    || jsonb_build_object('entity', (outbox.name_of(target))[2],
                           'entity_id', outbox.value_of(outbox.key_of(target, columns), 'columns'),
                           'verbs', outbox.parse_verbs('{}'));
 
@@ -165,7 +188,12 @@ DECLARE
     rule jsonb;
 BEGIN
     SELECT outbox.default_rule(target, columns) || coalesce(jsonb_object_agg(key, parsed), '{}') INTO rule
-      FROM jsonb_each(given), outbox.parse_value(key, value, outbox.column_names(columns)) AS parsed WHERE parsed IS NOT NULL;
+      FROM jsonb_each(given - 'hidden'),
+           outbox.parse_value(key, value, outbox.column_names(columns)
+                                          || CASE WHEN key IN ('exclude', 'ignore') THEN outbox.virtual_columns(target) END) AS parsed
+     WHERE parsed IS NOT NULL;
+    rule := outbox.with_list(outbox.with_list(rule, 'hidden', outbox.names_in(given -> 'hidden')),
+                             'include', outbox.names_in(rule -> 'include'));
     rule := jsonb_build_object('prefix', rule -> 'entity') || rule;
     PERFORM outbox.refuse_contradictions(rule);
     PERFORM outbox.check_event_type((rule ->> 'prefix') || '.' || value) FROM jsonb_each_text(rule -> 'verbs');

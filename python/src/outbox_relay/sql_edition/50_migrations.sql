@@ -16,6 +16,11 @@ IF NOT is_update THEN
         warning        text
     );
 END IF;
+IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'outbox.tracking'::regclass AND attname = 'table_names') THEN
+    ALTER TYPE outbox.tracking
+        ADD ATTRIBUTE table_names text[],           -- all that the table is known to have had: a copy may take one of them
+        ADD ATTRIBUTE has_immediate_key boolean;
+END IF;
 
 -- Maps each recorded name to the column's current one. A restore renumbers the columns, so a copy has only marks and names.
 CREATE OR REPLACE FUNCTION outbox.current_names(recorded outbox.table_column[], columns outbox.table_column[], is_copy boolean)
@@ -28,14 +33,13 @@ RETURN (SELECT coalesce(jsonb_object_agg(was.name, c.name), '{}')
 
 -- Renames the columns of a rule, and removes the dropped ones. A key keeps a name that a new column has taken over.
 CREATE OR REPLACE FUNCTION outbox.renamed_rule(rule jsonb, current_names jsonb, added text[]) RETURNS jsonb LANGUAGE sql STABLE
-RETURN (SELECT rule || jsonb_object_agg(key, outbox.value_of(ARRAY(
+RETURN (SELECT rule - '{include, hidden}'::text[]
+               || jsonb_object_agg(key, value) FILTER (WHERE value <> 'null' OR key NOT IN ('include', 'hidden'))
+          FROM outbox.rule_keys(), outbox.value_of(ARRAY(
                    SELECT coalesce(current_names ->> name, name) FROM unnest(outbox.names_in(rule -> key)) AS name
                     WHERE jsonb_exists(current_names, name)
-                       OR key IN ('entity_id', 'ordering_key') AND name = ANY (added)), kind))
-          FROM outbox.rule_keys() WHERE kind IN ('column', 'columns', 'column list'));
-
-CREATE OR REPLACE FUNCTION outbox.without(names text[], removed text[]) RETURNS text[] LANGUAGE sql IMMUTABLE
-RETURN ARRAY(SELECT name FROM unnest(names) AS name WHERE name <> ALL (removed));
+                       OR key IN ('entity_id', 'ordering_key') AND name = ANY (added)), kind) AS value
+         WHERE kind IN ('column', 'columns', 'column list'));
 
 -- A list of columns stays a list, even an empty one, because null would mean all columns.
 CREATE OR REPLACE FUNCTION outbox.hiding(rule jsonb, names text[]) RETURNS jsonb LANGUAGE sql STABLE
@@ -54,7 +58,8 @@ RETURN nullif(concat_ws(' ', tracking.warning, sentence || ': ' || nullif(array_
 
 CREATE OR REPLACE FUNCTION outbox.used_names(rule jsonb) RETURNS text[] LANGUAGE sql STABLE
 RETURN ARRAY(SELECT DISTINCT unnest(outbox.names_in(rule -> key)) FROM outbox.rule_keys()
-              WHERE kind IN ('column', 'columns', 'column list') AND key NOT IN ('exclude', 'ignore') ORDER BY 1);
+              WHERE kind IN ('column', 'columns', 'column list') AND key NOT IN ('exclude', 'include', 'hidden', 'ignore')
+              ORDER BY 1);
 
 -- As in the extension, a new column does not take the place of a former one of its name, because it may mean something else.
 CREATE OR REPLACE FUNCTION outbox.with_former_names(tracking outbox.tracking, was outbox.tracking) RETURNS outbox.tracking
@@ -67,22 +72,6 @@ BEGIN
     tracking.former_names := outbox.without(unused, outbox.column_names(tracking.columns));
     tracking.warning := outbox.warning_of(tracking, 'The rule does not use these columns, though it used earlier ones of their names',
                                           outbox.without(unused, tracking.former_names));
-    RETURN tracking;
-END $$;
-
--- The extension warns of such a column at the ALTER TABLE. Here the warning would come with the write that publishes it.
-CREATE OR REPLACE FUNCTION outbox.without_new_secrets(tracking outbox.tracking, target regclass, added text[])
-    RETURNS outbox.tracking LANGUAGE plpgsql AS $$
-DECLARE
-    hidden CONSTANT text[] := outbox.names_in(tracking.rule -> 'exclude') || tracking.vacated_names;
-    secrets CONSTANT text[] := ARRAY(
-        SELECT name FROM unnest(tracking.columns) AS c
-         WHERE name = ANY (added) AND outbox.is_published(tracking.rule, name)
-           AND (outbox.is_secret(c) OR outbox.inputs_of(target, number, tracking.columns) && hidden
-                OR EXISTS (SELECT FROM unnest(hidden) AS word WHERE strpos('_' || name || '_', '_' || word || '_') > 0)));
-BEGIN
-    tracking.rule := outbox.hiding(tracking.rule, secrets);
-    tracking.warning := outbox.warning_of(tracking, 'These new columns may hold secret or excluded values, and are excluded', secrets);
     RETURN tracking;
 END $$;
 
@@ -143,6 +132,17 @@ BEGIN
     RETURN tracking;
 END $$;
 
+CREATE OR REPLACE FUNCTION outbox.with_table_facts(tracking outbox.tracking, target regclass) RETURNS outbox.tracking
+    LANGUAGE plpgsql AS $$
+DECLARE
+    table_name CONSTANT text := format('%I.%I', VARIADIC outbox.name_of(target));
+BEGIN
+    tracking.table_names := array_remove(coalesce(tracking.table_names, '{}'), table_name) || table_name;
+    tracking.has_immediate_key := outbox.is_immediate_key(
+        target, ARRAY(SELECT number FROM unnest(tracking.columns) WHERE jsonb_exists(tracking.rule -> 'entity_id', name)));
+    RETURN tracking;
+END $$;
+
 CREATE OR REPLACE FUNCTION outbox.follow_migrations(was outbox.tracking, target regclass) RETURNS outbox.tracking
     LANGUAGE plpgsql STRICT AS $$
 DECLARE
@@ -155,11 +155,8 @@ DECLARE
     cleared CONSTANT outbox.table_column[] := ARRAY(SELECT c FROM unnest(columns) AS c WHERE name <> ALL (suspects));
     current_names CONSTANT jsonb := outbox.current_names(was.columns, cleared, is_copy);
     added CONSTANT text[] := outbox.without(names, suspects || ARRAY(SELECT value FROM jsonb_each_text(current_names)));
-    -- A column that is newer than the rule may have been added under a temporary name.
-    renamed_new CONSTANT text[] := ARRAY(SELECT name FROM unnest(columns) JOIN jsonb_each_text(current_names) ON value = name
-                                          WHERE key <> name AND mark IS NULL
-                                            AND EXISTS (SELECT FROM unnest(columns) WHERE mark IS NOT NULL));
-    hidden_names CONSTANT text[] := outbox.names_in(was.rule -> 'exclude') || was.vacated_names;
+    renamed CONSTANT text[] := ARRAY(SELECT value FROM jsonb_each_text(current_names) WHERE key <> value);
+    hidden_names CONSTANT text[] := outbox.names_in(was.rule -> 'exclude') || outbox.names_in(was.rule -> 'hidden') || was.vacated_names;
 BEGIN
     tracking.table_identity := outbox.identity_of(target);
     tracking.columns := columns;
@@ -169,8 +166,10 @@ BEGIN
     tracking := outbox.with_former_names(tracking, was);
     IF tracking.rule -> 'columns' = 'null' THEN
         tracking.rule := outbox.hiding(tracking.rule, ARRAY(
-            SELECT name FROM unnest(names) AS name WHERE name = ANY (hidden_names) AND outbox.is_published(tracking.rule, name)));
-        tracking := outbox.without_new_secrets(tracking, target, added || renamed_new);
+            SELECT name FROM unnest(names) AS name
+             WHERE name = ANY (hidden_names) AND outbox.is_published(tracking.rule, name)
+               AND jsonb_exists(tracking.rule -> 'include', name) IS NOT TRUE));
+        tracking.rule := outbox.with_hidden_secrets(tracking.rule, target, columns, added || renamed);
     END IF;
     IF is_copy THEN
         tracking := outbox.without_suspects(tracking, was, suspects);
@@ -181,6 +180,6 @@ BEGIN
     IF cardinality(outbox.names_in(tracking.rule -> 'ordering_key')) < cardinality(outbox.names_in(was.rule -> 'ordering_key')) THEN
         tracking.warning := concat_ws(' ', tracking.warning, 'A column of "ordering_key" is gone.');
     END IF;
-    RETURN tracking;
+    RETURN outbox.with_table_facts(tracking, target);
 END $$;
 

@@ -28,12 +28,32 @@ CREATE OR REPLACE FUNCTION outbox.output_sql(source text, c outbox.table_column)
 RETURN format('CASE WHEN num_nulls(%1$s) = 0 THEN %2$s(concat(%1$s)) END', outbox.field_sql(source, c),
               (SELECT 'outbox.parse_array' FROM pg_type WHERE oid = c.base_type AND typcategory = 'A' AND typdelim = ','));
 
+-- Makes strings of the bigint and numeric values in the JSON of an array or a composite value.
+CREATE OR REPLACE FUNCTION outbox.quote_numbers(value json, type oid) RETURNS json LANGUAGE plpgsql STABLE STRICT AS $$
+DECLARE
+    t CONSTANT pg_type := (SELECT p FROM pg_type AS p WHERE oid = type);
+    kind CONSTANT text := json_typeof(value);
+BEGIN
+    RETURN CASE
+        WHEN t.typtype = 'd' THEN outbox.quote_numbers(value, t.typbasetype)
+        WHEN kind = 'number' AND t.typname IN ('int8', 'numeric') THEN to_json(value::text)
+        WHEN t.typcategory = 'A' AND kind <> 'array' THEN outbox.quote_numbers(value, t.typelem)
+        WHEN t.typcategory = 'A' AND t.typname NOT IN ('_json', '_jsonb')
+        THEN (SELECT coalesce(json_agg(outbox.quote_numbers(item, type)), '[]') FROM json_array_elements(value) AS item)
+        WHEN t.typtype = 'c' AND kind = 'object'
+        THEN (SELECT coalesce(json_object_agg(key, outbox.quote_numbers(field, atttypid) ORDER BY attnum), '{}')
+                FROM json_each(value) AS f (key, field) JOIN pg_attribute ON attrelid = t.typrelid AND attname = key::name)
+        ELSE value END;
+END $$;
+
 -- The column's value, in a type that is safe for to_json().
 CREATE OR REPLACE FUNCTION outbox.value_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE sql STABLE
 RETURN CASE WHEN c.conversion = 'checked'
-            THEN format('CASE WHEN outbox.is_trusted(%s) THEN to_json(%s) ELSE to_json(%s) END',
-                        c.base_type, outbox.field_sql(source, c), outbox.output_sql(source, c))
-            WHEN c.conversion = 'text' OR rule ->> 'numbers' = 'string' AND c.base_type::regtype::text IN ('bigint', 'numeric')
+            THEN format('CASE WHEN outbox.is_trusted(%1$s) THEN '
+                        || CASE rule ->> 'numbers' WHEN 'string' THEN 'outbox.quote_numbers(to_json(%2$s), %1$s)' ELSE 'to_json(%2$s)' END
+                        || ' ELSE to_json(%3$s) END', c.base_type, outbox.field_sql(source, c), outbox.output_sql(source, c))
+            WHEN c.conversion = 'text'
+                 OR rule ->> 'numbers' = 'string' AND c.base_type::regtype::text IN ('bigint', 'numeric', 'bigint[]', 'numeric[]')
             THEN outbox.output_sql(source, c)
             ELSE outbox.field_sql(source, c) END;
 
@@ -72,7 +92,7 @@ RETURN format(CASE WHEN c.type::regtype::text IN ('smallint', 'integer', 'bigint
                    ELSE 'record_image_ne(ROW(%s), ROW(%s))' END, outbox.field_sql(old_row, c), outbox.field_sql(new_row, c));
 
 -- The row's state: 0 is live, 2 is soft-deleted, and 1 is a value such as 'infinity' or -1, which could mean either.
--- An update that raises the state is a delete. A DELETE makes no second event only in state 2.
+-- An update that raises the state is a delete. In state 2, the row counts as gone.
 CREATE OR REPLACE FUNCTION outbox.state_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN coalesce((
     SELECT format('CASE WHEN num_nulls(%1$s) = 1 THEN 0 ' || CASE
@@ -116,10 +136,22 @@ RETURN format('SELECT data.*::record AS data, (%s)::json AS previous_attributes%
          THEN format($$, ('[' || %s || ']')::json AS excluded_changes$$, outbox.excluded_changes_sql(old_row, source, t)) END,
     (SELECT string_agg(format('%s AS %I', outbox.value_sql(source, c, t.rule), name), ', ') FROM outbox.published_columns(t) AS c));
 
--- The first of the settings that is not empty.
+-- A write must not fail because a setting holds no JSON.
+CREATE OR REPLACE FUNCTION outbox.member_of(value text, member text) RETURNS text LANGUAGE plpgsql IMMUTABLE STRICT AS $$
+BEGIN
+    RETURN value::json ->> member;
+EXCEPTION WHEN data_exception OR statement_too_complex THEN
+    RETURN NULL;
+END $$;
+
+-- The first of the settings that is neither empty nor a JSON object. LIKE spares the usual value a regular expression.
 CREATE OR REPLACE FUNCTION outbox.setting_sql(settings jsonb, otherwise text) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT format('coalesce(%s%s)', string_agg(format($$nullif(current_setting(%L, true), ''), $$, name), ''), otherwise)
-          FROM unnest(outbox.names_in(settings)) AS name);
+RETURN (SELECT format('coalesce(%s%s)', string_agg(format(
+                   $$CASE WHEN %1$s LIKE '%%{%%' AND %1$s ~ '^[[:space:]]*[{][[:space:]]*["}]' THEN NULL ELSE nullif(%1$s, '') END, $$,
+                   value), ''), otherwise)
+          FROM unnest(outbox.names_in(settings)) AS entry, outbox.parts_of_setting(entry),
+               format(CASE WHEN member IS NULL THEN 'current_setting(%L, true)' ELSE 'outbox.member_of(current_setting(%L, true), %L)' END,
+                      name, member) AS value);
 
 CREATE OR REPLACE FUNCTION outbox.initiator_type_sql(rule jsonb) RETURNS text LANGUAGE sql STABLE
 RETURN outbox.setting_sql(rule -> 'initiator_type_setting', $$'USER'$$);
@@ -146,9 +178,19 @@ RETURN CASE
     WHEN operation = 'UPDATE'
     THEN format('CASE WHEN %s > %s THEN %s WHEN %s THEN %s END', outbox.state_sql(new_row, t), outbox.state_sql(old_row, t),
                 outbox.type_sql(t.rule, 'DELETE'), outbox.is_news_sql(old_row, new_row, t), outbox.type_sql(t.rule, 'UPDATE'))
-    WHEN operation = 'DELETE'
-    THEN format('CASE WHEN %s < 2 THEN %s END', outbox.state_sql(old_row, t), outbox.type_sql(t.rule, 'DELETE'))
-    ELSE outbox.type_sql(t.rule, operation) END;
+    ELSE format('CASE WHEN %s < 2 THEN %s END', outbox.state_sql(CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END, t),
+                outbox.type_sql(t.rule, operation)) END;
+
+-- Whether an UPDATE counts as the DELETE of its old row and the INSERT of its new one, because the old row was soft-deleted or
+-- had another key. Two rows can swap a deferrable key, and the second delete would then remove the first row from a copy.
+-- If the rule reports no inserts, a restore stays an update.
+CREATE OR REPLACE FUNCTION outbox.is_replacement_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT concat_ws(' OR ', outbox.state_sql(old_row, t) || ' = 2'
+                                 || CASE t.rule #> '{verbs,insert}' WHEN 'null' THEN format(' AND %s = 2', outbox.state_sql(new_row, t))
+                                         ELSE '' END,
+                         string_agg(outbox.changed_sql(old_row, new_row, c), ' OR '))
+          FROM outbox.columns_in(t, 'entity_id') AS c
+         WHERE t.rule #> '{verbs,insert}' <> 'null' AND t.rule #> '{verbs,delete}' <> 'null' AND t.has_immediate_key);
 
 -- The FROM items for the rows that EXECUTE gets as parameters. With ($1).column instead, the planner would copy the whole row
 -- for each column. A function in FROM, such as unnest(), would return null for a default that is newer than the stored row.

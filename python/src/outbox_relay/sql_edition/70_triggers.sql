@@ -69,20 +69,27 @@ BEGIN
     PERFORM set_config(flag, warning, true);
     RAISE WARNING 'rule of table % could not follow a migration', target USING DETAIL = warning,
         HINT = 'Check it in outbox.rules. Set it again with outbox.track(), or with Track in a new Django migration, '
-               || 'and exclude each column that must stay hidden.';
+               || 'and name each column that it leaves out in "exclude" or "include".';
 END $$;
 
 -- PL/pgSQL initializes the expression of an assignment once per transaction, and those of an INSERT for each row.
-CREATE OR REPLACE FUNCTION outbox.branch_sql(operation text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+CREATE OR REPLACE FUNCTION outbox.event_sql(operation text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN format($$
-    ELSIF TG_OP = %L THEN
         event_type := %s;
         IF event_type IS NOT NULL THEN
             id := outbox.next_id();
             event_id := outbox.new_event_id();%s;
         END IF;$$,
-    operation, outbox.event_type_sql(operation, 'OLD', 'NEW', t),
-    outbox.insert_sql(operation, 'OLD', 'NEW', 'id, event_id, event_type', t));
+    outbox.event_type_sql(operation, 'OLD', 'NEW', t), outbox.insert_sql(operation, 'OLD', 'NEW', 'id, event_id, event_type', t));
+
+CREATE OR REPLACE FUNCTION outbox.branches_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN format($$
+    ELSIF TG_OP = 'INSERT' THEN%1$s
+    ELSIF TG_OP = 'DELETE' THEN%2$s
+    ELSIF %3$s THEN%2$s%1$s
+    ELSE%4$s$$,
+    outbox.event_sql('INSERT', t), outbox.event_sql('DELETE', t), format('(%s)', outbox.is_replacement_sql('OLD', 'NEW', t)),
+    outbox.event_sql('UPDATE', t));
 
 -- PL/pgSQL resolves NEW.column only when it reaches the statement, so the branches may name columns that are gone.
 -- The tracking stands in the branch of TRUNCATE, where it costs a row nothing.
@@ -105,15 +112,15 @@ BEGIN
         statements := outbox.current_statements(TG_RELID, %2$L, ARRAY[TG_OP]);
         PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
         RETURN NULL;
-    ELSIF outbox.cached_fingerprint(%1$L) <> %4$L THEN     -- altered
+    ELSIF outbox.cached_fingerprint(%1$L) || outbox.cached_traits(%1$L) <> %4$L THEN     -- altered
         statements := outbox.current_statements(%1$L, %2$L, '{INSERT, UPDATE, DELETE}');
         PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
         RETURN NULL;%5$s
     END IF;%6$s
     RETURN NULL;
 END$$, target::oid, format('outbox.%I()', t.function_name), replace(to_jsonb(t)::text, chr(39), chr(92) || 'u0027'),
-    outbox.fingerprint(target, t.columns),
-    outbox.branch_sql('INSERT', t) || outbox.branch_sql('UPDATE', t) || outbox.branch_sql('DELETE', t),
+    outbox.fingerprint(target, t.columns) || outbox.traits_of(target),
+    outbox.branches_sql(t),
     E'\n    PERFORM outbox.warn_of_guess(TG_RELID, ' || quote_literal(t.warning) || ');');
 
 -- Two transactions cannot replace one function at once, so each takes this advisory lock first. Its upper half is the OID of
@@ -138,6 +145,11 @@ CREATE OR REPLACE FUNCTION outbox.tracked_ancestor(changed regclass, t outbox.tr
 RETURN coalesce((SELECT relid FROM pg_partition_ancestors(changed) WHERE outbox.identity_of(relid) = t.table_identity),
                 (SELECT relid FROM pg_partition_ancestors(changed) WHERE outbox.function_of(relid) IS NOT NULL LIMIT 1), changed);
 
+CREATE OR REPLACE FUNCTION outbox.dynamic_event(operation text, t outbox.tracking) RETURNS jsonb LANGUAGE sql STABLE
+RETURN jsonb_build_object(
+    'event_type', format('SELECT %s FROM %s', outbox.event_type_sql(operation, 'old_row', 'new_row', t), outbox.rows_sql(operation)),
+    'insert', outbox.insert_sql(operation, 'old_row', 'new_row', '$3, $4, $5', t));
+
 -- The statements that an up-to-date function would have, by operation. It is IMMUTABLE like cached_fingerprint(), because
 -- other sessions need them for every row until the transaction that rewrites the function has committed.
 CREATE OR REPLACE FUNCTION outbox.current_statements(changed regclass, function regprocedure, operations text[]) RETURNS jsonb
@@ -149,11 +161,32 @@ BEGIN
     IF was IS NULL THEN
         PERFORM outbox.report_lost_rule(outbox.tracked_ancestor(changed, was));
     END IF;
-    RETURN (SELECT jsonb_object_agg(operation, jsonb_build_object(
-                       'event_type', format('SELECT %s FROM %s', outbox.event_type_sql(operation, 'old_row', 'new_row', t),
-                                            outbox.rows_sql(operation)),
-                       'insert', outbox.insert_sql(operation, 'old_row', 'new_row', '$3, $4, $5', t), 'warning', t.warning))
+    RETURN (SELECT jsonb_object_agg(operation, outbox.dynamic_event(operation, t) || jsonb_build_object(
+                       'warning', t.warning,
+                       'is_replacement', CASE operation WHEN 'UPDATE' THEN format(
+                           'SELECT %s FROM %s', outbox.is_replacement_sql('old_row', 'new_row', t), outbox.rows_sql(operation)) END,
+                       'replacement', CASE operation WHEN 'UPDATE' THEN jsonb_build_array(
+                           outbox.dynamic_event('DELETE', t), outbox.dynamic_event('INSERT', t)) END))
               FROM unnest(operations) AS operation);
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.note_hidden_columns(target regclass, rule jsonb, old_rule jsonb) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    hidden CONSTANT text[] := outbox.without(outbox.names_in(rule -> 'hidden'), outbox.names_in(old_rule -> 'hidden'));
+BEGIN
+    IF hidden <> '{}' THEN
+        RAISE NOTICE 'events of table % omit columns that may hold secrets: %', target, to_jsonb(hidden) USING
+            HINT = format('To publish them, set "include": %s with outbox.alter_rule().',
+                          to_jsonb(outbox.names_in(rule -> 'include') || hidden));
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.rewrite_function(target regclass) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    was CONSTANT outbox.tracking := outbox.stored_tracking(outbox.function_of(target));
+    t CONSTANT outbox.tracking := outbox.follow_migrations(was, target);
+BEGIN
+    PERFORM outbox.write_function(target, t), outbox.note_hidden_columns(target, t.rule, was.rule);
 END $$;
 
 -- Events are right without this, only slower. So a writer neither waits nor fails for it, and a later one tries again.
@@ -167,7 +200,7 @@ BEGIN
     ELSIF NOT outbox.has_own_function(target) THEN
         RAISE 'another table uses it too';
     END IF;
-    PERFORM outbox.write_function(target, outbox.tracking_of(target));
+    PERFORM outbox.rewrite_function(target);
 EXCEPTION WHEN OTHERS THEN
     RAISE WARNING 'could not update the trigger function of table %: %', target, SQLERRM USING
         HINT = format('Its writes are slow until you call outbox.alter_rule(%L, ''{}'').', target);
@@ -192,12 +225,19 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.capture_dynamically(changed regclass, function regprocedure, statements jsonb,
                                                       old_row anyelement, new_row anyelement) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
+    is_replacement boolean;
+    event jsonb;
     event_type text;
 BEGIN
-    EXECUTE statements ->> 'event_type' INTO event_type USING old_row, new_row;
-    IF event_type IS NOT NULL THEN
-        EXECUTE statements ->> 'insert' USING old_row, new_row, outbox.next_id(), outbox.new_event_id(), event_type;
+    IF statements ->> 'is_replacement' IS NOT NULL THEN
+        EXECUTE statements ->> 'is_replacement' INTO is_replacement USING old_row, new_row;
     END IF;
+    FOR event IN SELECT jsonb_array_elements('[]' || CASE WHEN is_replacement THEN statements -> 'replacement' ELSE statements END) LOOP
+        EXECUTE event ->> 'event_type' INTO event_type USING old_row, new_row;
+        IF event_type IS NOT NULL THEN
+            EXECUTE event ->> 'insert' USING old_row, new_row, outbox.next_id(), outbox.new_event_id(), event_type;
+        END IF;
+    END LOOP;
     PERFORM outbox.warn_of_guess(changed, statements ->> 'warning');
     IF pg_try_advisory_xact_lock(outbox.lock_key(function)) THEN
         PERFORM outbox.rewrite_for_writer(changed, function);

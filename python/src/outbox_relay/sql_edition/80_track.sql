@@ -67,13 +67,12 @@ END $$;
 
 CREATE OR REPLACE FUNCTION outbox.advise(target regclass, t outbox.tracking, old_rule jsonb) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    exposed text;
+    exposed CONSTANT text[] := outbox.exposed_columns(t, old_rule);
 BEGIN
-    SELECT string_agg(quote_ident(name), ', ') INTO exposed FROM outbox.published_columns(t) AS c
-     WHERE NOT outbox.is_published(old_rule, name) OR t.rule -> 'columns' = 'null' AND outbox.is_secret(c);
-    IF exposed IS NOT NULL AND NOT outbox.captures_nothing(t.rule) THEN
-        RAISE WARNING 'rule of table % publishes columns that were hidden or look secret: %', target, exposed USING
-            HINT = 'If that is not intended, hide them with "exclude" or "columns".';
+    PERFORM outbox.note_hidden_columns(target, t.rule, old_rule);
+    IF exposed <> '{}' THEN
+        RAISE WARNING 'new rule of table % publishes previously hidden columns: %', target, to_jsonb(exposed) USING
+            HINT = 'Name them in "exclude" to keep them hidden.';
     END IF;
     IF EXISTS (SELECT FROM pg_inherits JOIN pg_class ON oid = inhrelid
                 WHERE inhparent = target AND NOT relispartition AND outbox.function_of(inhrelid) IS NULL) THEN
@@ -83,17 +82,6 @@ BEGIN
                    outbox.installer()::oid, pg_get_serial_sequence(target::text, name), 'SELECT, USAGE')) THEN
         RAISE WARNING 'lastval() will not return the ID of a new row of table %', target USING
             HINT = format('Grant SELECT on the table''s sequence to role %s.', outbox.installer());
-    END IF;
-END $$;
-
--- The key of a table of sessions, for one, is a secret. A caller who names it in "entity_id" knows that events carry it.
-CREATE OR REPLACE FUNCTION outbox.warn_of_hidden_key(target regclass, rule jsonb, given jsonb) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    hidden CONSTANT text := (SELECT min(name) FROM unnest(outbox.names_in(rule -> 'entity_id')) AS name WHERE rule -> 'exclude' ? name);
-BEGIN
-    IF hidden IS NOT NULL AND given ? 'exclude' AND NOT given ? 'entity_id' THEN
-        RAISE WARNING 'events of table % have the excluded column "%" as their entity_id', target, hidden USING
-            HINT = 'Name the column that identifies a row in "entity_id".';
     END IF;
 END $$;
 
@@ -170,11 +158,29 @@ CREATE OR REPLACE FUNCTION outbox.refuse_untracked(target regclass) RETURNS text
 RETURN outbox.fail('undefined_object', format('table %s is not tracked', target),
                    'The view outbox.rules lists the tracked tables.');
 
+-- The tracked tables that have had this table's name.
+CREATE OR REPLACE FUNCTION outbox.namesakes_of(copy regclass) RETURNS SETOF regclass LANGUAGE sql SET jit = off AS $$
+    SELECT target FROM outbox.row_triggers() JOIN pg_proc ON oid = function, format('%I.%I', VARIADIC outbox.name_of(copy)) AS table_name
+     WHERE CASE WHEN strpos(prosrc, (outbox.name_of(copy))[2]) > 0 OR table_name !~ '^[a-z0-9_.]+$'
+                THEN table_name = ANY ((outbox.stored_tracking(function)).table_names) END
+$$;
+
+-- The rule of an untracked table that has lost its triggers, or has replaced a tracked one. A tool that resets a database drops
+-- the tables and replays the migrations, whose first rule may be a weaker one. So an empty successor of a dropped table has none.
+CREATE OR REPLACE FUNCTION outbox.former_rule(untracked regclass) RETURNS jsonb LANGUAGE sql
+RETURN coalesce(
+    (SELECT CASE WHEN t.table_identity = outbox.identity_of(target) THEN (outbox.follow_migrations(t, target)).rule
+                 WHEN pg_relation_size(target) > 0 OR EXISTS (SELECT FROM pg_partition_tree(target) WHERE pg_relation_size(relid) > 0)
+                 THEN t.rule END
+       FROM outbox.unused_functions(), outbox.stored_tracking(function) AS t WHERE target = untracked LIMIT 1),
+    (SELECT (outbox.stored_tracking(outbox.function_of(original))).rule FROM outbox.namesakes_of(untracked) AS original LIMIT 1));
+
 -- What the tracking would be with this rule, or with these changes to the current one.
-CREATE OR REPLACE FUNCTION outbox.new_tracking(target regclass, given jsonb, merges boolean) RETURNS outbox.tracking
-    LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.tracking_with(target regclass, given jsonb, merges boolean, former_rule jsonb)
+    RETURNS outbox.tracking LANGUAGE plpgsql AS $$
 DECLARE
     was CONSTANT outbox.tracking := outbox.tracking_of(target);
+    old_rule CONSTANT jsonb := coalesce(was.rule, former_rule);
     t outbox.tracking;
 BEGIN
     IF merges AND outbox.function_of(target) IS NULL THEN
@@ -189,15 +195,19 @@ BEGIN
     t.columns := outbox.columns_of(target);
     t.layout := outbox.layout_of(target, t.columns);
     t.rule := outbox.parse_rule(target, CASE WHEN merges THEN outbox.merged_rule(was.rule, given) ELSE given END, t.columns);
+    t.rule := outbox.with_safe_defaults(target, t, given, old_rule);
+    PERFORM outbox.refuse_lost_protection(target, t, given, old_rule);
+    t.table_names := was.table_names;
     t.vacated_names := coalesce(was.vacated_names, '{}');
     t.former_names := coalesce(was.former_names, '{}');
     t.warning := CASE WHEN merges AND given = '{}' THEN was.warning END;
-    RETURN t;
+    RETURN outbox.with_table_facts(t, target);
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.set_rule(target regclass, given jsonb, merges boolean) RETURNS jsonb
     LANGUAGE plpgsql SET jit = off SET quote_all_identifiers = off AS $$
 DECLARE
+    former_rule jsonb;
     t outbox.tracking;
 BEGIN
     IF target IS NULL OR given IS NULL THEN
@@ -207,9 +217,12 @@ BEGIN
             HINT = 'An example is {"exclude": ["secret"]}.';
     END IF;
     PERFORM outbox.check_target(target), outbox.check_privileges(target), outbox.refuse_other_triggers(target);
+    IF outbox.function_of(target) IS NULL THEN
+        former_rule := outbox.former_rule(target);
+    END IF;
     PERFORM outbox.drop_unused_functions(target);
-    t := outbox.new_tracking(target, given, merges);
-    PERFORM outbox.refuse_unsupported_keys(target, t.rule), outbox.warn_of_hidden_key(target, t.rule, given);
+    t := outbox.tracking_with(target, given, merges, former_rule);
+    PERFORM outbox.refuse_unsupported_keys(target, t.rule);
     IF t = outbox.stored_tracking(outbox.function_of(target)) AND outbox.missing_marks(target, t.columns) = '{}'
        AND outbox.missing_triggers(target, t.function_name, NOT merges) = '{}' THEN
         RETURN t.rule;
@@ -218,7 +231,7 @@ BEGIN
     -- The lock keeps out writers, which could store the old rule again. Until it is held, the table or its rule can change.
     EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE', target);
     PERFORM outbox.check_privileges(target);
-    t := outbox.new_tracking(target, given, merges);
+    t := outbox.tracking_with(target, given, merges, former_rule);
     PERFORM outbox.advise(target, t, (outbox.tracking_of(target)).rule);
     PERFORM outbox.try_to_alter(target, outbox.missing_marks(target, t.columns));
     t.columns := outbox.columns_of(target);
@@ -238,6 +251,22 @@ CREATE OR REPLACE FUNCTION outbox.alter_rule(target regclass, changes jsonb) RET
 RETURN outbox.set_rule(target, changes, merges => true);
 COMMENT ON FUNCTION outbox.alter_rule IS 'Changes the given keys of a table''s rule, keeps the others, and returns the new rule.';
 
+-- Ends the report that this untracked table has replaced a tracked one. Returns false if there was none.
+CREATE OR REPLACE FUNCTION outbox.release_table_name(copy regclass) RETURNS boolean LANGUAGE plpgsql SET jit = off AS $$
+DECLARE
+    table_name CONSTANT text := format('%I.%I', VARIADIC outbox.name_of(copy));
+    original regclass;
+    t outbox.tracking;
+BEGIN
+    FOR original IN SELECT outbox.namesakes_of(copy) LOOP
+        EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', original);
+        t := outbox.tracking_of(original);
+        t.table_names := array_remove(t.table_names, table_name);
+        PERFORM outbox.write_function(original, t);
+    END LOOP;
+    RETURN FOUND;
+END $$;
+
 CREATE OR REPLACE FUNCTION outbox.untrack(target regclass, if_exists boolean DEFAULT false) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
 BEGIN
@@ -252,7 +281,8 @@ BEGIN
                    WHERE tgrelid = target AND pronamespace = 'outbox'::regnamespace) THEN
         EXECUTE format('DROP TRIGGER IF EXISTS "!outbox_capture" ON %1$s;
                         DROP TRIGGER IF EXISTS "!outbox_capture_truncate" ON %1$s', target);
-    ELSIF NOT if_exists AND NOT EXISTS (SELECT FROM outbox.unused_functions() AS u WHERE u.target = untrack.target) THEN
+    ELSIF NOT outbox.release_table_name(target) AND NOT if_exists
+          AND NOT EXISTS (SELECT FROM outbox.unused_functions() AS u WHERE u.target = untrack.target) THEN
         PERFORM outbox.refuse_untracked(target);
     END IF;
     PERFORM outbox.drop_unused_functions(target), outbox.remove_marks(target);
@@ -268,8 +298,9 @@ RETURN (CASE WHEN outbox.is_visible(target) THEN outbox.tracking_of(target)
 CREATE OR REPLACE VIEW outbox.rules AS
     SELECT tgrelid::regclass AS target, tgname AS trigger_name,
            CASE tgenabled WHEN 'O' THEN 'origin' WHEN 'R' THEN 'replica' WHEN 'A' THEN 'always' ELSE 'disabled' END AS enabled,
-           outbox.rule_of(tgrelid) AS rule
+           outbox.rule_of(tgrelid) AS rule,
+           ARRAY(SELECT jsonb_array_elements_text(outbox.rule_of(tgrelid) -> 'hidden')) AS hidden
       FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
      WHERE pronamespace = 'outbox'::regnamespace AND (tgtype & 1) = 1 AND tgparentid = 0;
-COMMENT ON VIEW outbox.rules IS 'The tracked tables and their rules.';
+COMMENT ON VIEW outbox.rules IS 'The tracked tables, their rules, and the columns that are hidden because they may hold a secret.';
 

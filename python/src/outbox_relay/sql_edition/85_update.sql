@@ -42,7 +42,7 @@ BEGIN
     PERFORM outbox.lock_for_update(tables);
     FOREACH tracked IN ARRAY tables LOOP
         CONTINUE WHEN outbox.function_of(tracked) IS NULL;      -- it was untracked in the meantime
-        PERFORM outbox.write_function(tracked, outbox.tracking_of(tracked));
+        PERFORM outbox.rewrite_function(tracked);
     END LOOP;
 END $$;
 

@@ -22,6 +22,11 @@ CREATE OR REPLACE FUNCTION outbox.capture_problems() RETURNS TABLE (severity tex
           FROM (SELECT target FROM triggers WHERE tgparentid = 0 GROUP BY target HAVING count(DISTINCT is_for_rows) = 1
                 UNION SELECT target FROM outbox.unused_functions() WHERE target IS NOT NULL) AS incomplete
         UNION
+        SELECT 'failing', 'capture disabled', c.oid, 'it has taken the name of a tracked table, but is not tracked'
+          FROM rules, unnest((t).table_names) AS former, parse_ident(former) AS parts
+          JOIN pg_namespace AS n ON nspname = parts[1]::name JOIN pg_class AS c ON relnamespace = n.oid AND relname = parts[2]::name
+         WHERE relkind IN ('r', 'p') AND NOT EXISTS (SELECT FROM triggers WHERE triggers.target = c.oid)
+        UNION
         SELECT 'degraded', 'capture disabled', inhrelid, 'it inherits from a tracked table, but is not tracked'
           FROM pg_inherits JOIN pg_class ON oid = inhrelid
          WHERE relkind = 'r' AND NOT relispartition AND relpersistence <> 't'

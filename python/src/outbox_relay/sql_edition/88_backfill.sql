@@ -80,10 +80,10 @@ BEGIN
     PERFORM outbox.check_event_type((t.rule ->> 'prefix') || '.snapshot');
     event_type := outbox.event_type_sql('INSERT', NULL, 'new_row', t);
     EXECUTE 'SELECT count(*) FROM ' || locked;
-    EXECUTE format('%s WHERE %s IS NOT NULL AND %s < 2',
+    EXECUTE format('%s WHERE %s IS NOT NULL',
                    outbox.insert_from_sql('INSERT', NULL, 'new_row', locked, 'id, event_type, headers',
                                           format('outbox.next_id(), %s, $1', event_type), t),
-                   event_type, outbox.state_sql('new_row', t))
+                   event_type)
       USING '{"outbox-backfill": 0}'::jsonb;    -- no job of the second server has this ID
 END $$;
 
@@ -105,7 +105,8 @@ BEGIN
         PERFORM outbox.refuse_untracked(target);
     ELSIF t IS NULL THEN
         PERFORM outbox.report_lost_rule(target);
-    ELSIF outbox.was_altered_since_snapshot(target) THEN    -- a rewritten table would look empty
+    ELSIF outbox.was_altered_since_snapshot(target)         -- a rewritten table or partition would look empty
+          OR EXISTS (SELECT FROM pg_partition_tree(target) JOIN pg_class ON oid = relid WHERE relfilenode <> pg_relation_filenode(oid)) THEN
         RAISE serialization_failure USING HINT = 'Retry the transaction.',
             MESSAGE = format('table %s has changed since the snapshot of this transaction', target);
     ELSIF outbox.key_of(target, t.columns) IS NULL THEN

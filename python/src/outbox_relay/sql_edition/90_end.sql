@@ -1,3 +1,8 @@
+-- The helpers of earlier versions that nothing calls any more.
+EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(oid::regprocedure::text, ', '), '') FROM pg_proc
+          WHERE pronamespace = 'outbox'::regnamespace
+            AND proname IN ('branch_sql', 'is_secret', 'looks_secret', 'new_tracking', 'warn_of_hidden_key', 'without_new_secrets'));
+
 -- Only new objects lose their privileges, so an update keeps what administrators have granted.
 PERFORM outbox.revoke_defaults(format('FUNCTION %s', oid::regprocedure), proacl)
    FROM pg_proc WHERE pronamespace = to_regnamespace('outbox') AND oid <> ALL (older_functions);
