@@ -164,7 +164,7 @@ def test_check_names_the_missing_order_and_migrate_the_omitted_column(project):
                 *(f'AddField("Bill", "{name}", {field(name)})' for name in ("old_iban", "reset_token", "is_secret")))
     assert project.follow_hints() == ["events.m02, billing.m04"]
     output = project.manage("migrate")
-    assert "W002" not in output and re.search(r"public.billing_bill .*\n.*are excluded: reset_token.\n.*HINT.*with Track", output)
+    assert "W002" not in output and re.search(r'billing_bill omit columns .*"reset_token".*\n.*HINT.*"include"', output)
     project.pg.execute("INSERT INTO billing_bill (note) VALUES ('n')", dbname="tracker")
     data = project.pg.value("SELECT payload -> 'data' FROM outbox.event", dbname="tracker")
     assert data == {"id": 1, "note": "n", "is_secret": None}

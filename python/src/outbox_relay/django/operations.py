@@ -38,6 +38,9 @@ _RESTORE = f"""\
 WITH saved AS (DELETE FROM {_HISTORY} WHERE id = ({_LATEST}) RETURNING table_name::regclass AS target, old_rule)
 SELECT CASE old_rule WHEN 'null' THEN outbox.untrack(target, if_exists => true)::text ELSE outbox.track(target, old_rule)::text END
 FROM saved"""
+# An operation states the whole rule, so it may give up what the table's current rule has.
+_REPLACE_RULES = "SET LOCAL outbox.replace_rules = on"
+_PROTECT_RULES = "SET LOCAL outbox.replace_rules TO DEFAULT"
 _IS_ADOPTED = "SELECT 1 FROM pg_trigger WHERE tgrelid = %s::regclass AND tgfoid = to_regproc('outbox.adopted_row')"
 
 
@@ -81,8 +84,8 @@ class _RuleOperation(Operation):
         if table is None:
             return
         if not apps.is_installed("outbox_relay.django"):
-            warnings.warn('Add "outbox_relay.django" to INSTALLED_APPS. Without it, migrate shows no warning of a published '
-                          "secret, and nothing checks the order of the rules.", RuntimeWarning, stacklevel=1)
+            warnings.warn('Add "outbox_relay.django" to INSTALLED_APPS. Without it, migrate does not show which columns a '
+                          "rule hides, and nothing checks the order of the rules.", RuntimeWarning, stacklevel=1)
         if not schema_editor.collect_sql:
             _check_database(schema_editor, table)
         if schema_editor.collect_sql or not _has_history(schema_editor):     # IF NOT EXISTS alone would print a notice
@@ -94,7 +97,7 @@ class _RuleOperation(Operation):
         if self.rule is None:
             schema_editor.execute("SELECT outbox.untrack(%s, if_exists => true)", [table])
         else:
-            schema_editor.execute("SELECT outbox.track(%s, %s)", [table, json.dumps(self.rule)])
+            _replace_rule(schema_editor, "SELECT outbox.track(%s, %s)", [table, json.dumps(self.rule)])
 
     def database_backwards(self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, from_state: ProjectState,
                            to_state: ProjectState) -> None:
@@ -106,7 +109,7 @@ class _RuleOperation(Operation):
             raise IrreversibleError(
                 f"{_HISTORY} has no previous rule of table {table}: the migration was faked, or edited after it ran. "
                 "Reverse it with --fake, and set the rule with outbox.track() or outbox.untrack().")
-        schema_editor.execute(_RESTORE, key)
+        _replace_rule(schema_editor, _RESTORE, key)
 
     def label(self, app_label: str) -> str:
         """The model's `label_lower`, in a migration of that app."""
@@ -152,6 +155,12 @@ class Untrack(_RuleOperation):
 
     def describe(self) -> str:
         return f"Untrack {self.model_name}"
+
+
+def _replace_rule(schema_editor: BaseDatabaseSchemaEditor, statement: str, parameters: list[str]) -> None:
+    schema_editor.execute(_REPLACE_RULES)
+    schema_editor.execute(statement, parameters)
+    schema_editor.execute(_PROTECT_RULES)
 
 
 def _finds_row(schema_editor: BaseDatabaseSchemaEditor, query: str, parameter: str) -> bool:

@@ -93,6 +93,15 @@ class OperationTests(CommittingTestCase):
             self.assertEqual(rules(), history[number - 1], f"after reversing {number + 1}")
         self.assertEqual(execute("SELECT * FROM django_rule_history WHERE table_name NOT LIKE '_shop%'"), [])
 
+    def test_a_history_that_gives_up_keys_replays_on_an_empty_database(self):
+        self.write_migrations(
+            [ACCOUNT, Track("Account", {"entity": "user", "exclude": ["email"], "condition": "id > 1", "workspace_id": "id"})],
+            [Track("Account", {"contract": "compatible", "mask": {"email": "redact"}})], [Track("Account")], atomic=False)
+        self.command("migrate")
+        execute("""INSERT INTO "Ledger's Accounts" VALUES (1, 'a@example.com', 'hash')""")
+        self.assertEqual(execute("SELECT payload -> 'data' ->> 'email', payload -> 'data' ->> 'password' FROM outbox.event"
+                                 " ORDER BY id DESC LIMIT 1"), [("a@example.com", None)])
+
     def test_a_reversal_restores_a_rule_that_sql_has_set(self):
         self.write_migrations([ACCOUNT], [Track("Account")])
         self.command("migrate", 1)
@@ -172,8 +181,8 @@ class OperationTests(CommittingTestCase):
                               [migrations.RemoveField("Account", "password")])
         self.assertEqual(self.command("migrate").split("Running migrations:\n")[1], """\
   Applying ledger.1...
-    WARNING:  events of table "Ledger's Accounts" will include column "password"
-    HINT:  If it is confidential, set "exclude": ["password"] or a "mask" with outbox.alter_rule().
+    NOTICE:  events of table "Ledger's Accounts" omit columns that may hold secrets: ["password"]
+    HINT:  To publish them, set "include": ["password"] with outbox.alter_rule().
  OK
   Applying ledger.2... OK
   Applying ledger.3...
