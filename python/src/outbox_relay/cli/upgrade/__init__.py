@@ -22,12 +22,21 @@ def update(connection: Connection, lock_timeout: float) -> str:
         return str(query(connection, VERSIONS)[0]["installed_version"])
 
 
+def check_sql_edition(connection: Connection, result: Row, lock_timeout: float) -> str:
+    if (items := checks.run_on_sql_edition(connection, lock_timeout)) is None:
+        return "up to date"
+    result["items"], result["sql"] = items, script.transaction([script.UPDATE_OF_SQL_EDITION], items, lock_timeout)
+    return ACTION_NEEDED if items else "ready"
+
+
 def upgrade(server: Server, connection: Connection, result: Row, options: Namespace) -> str:
     """Returns the outcome. What it has found stays in `result`, also if it fails."""
     with transaction(connection):
         found = query(connection, VERSIONS)
+    if not found and not has_sql_edition(connection):
+        return "not installed"
     if not found:
-        return "SQL edition" if has_sql_edition(connection) else "not installed"
+        return check_sql_edition(connection, result, options.lock_timeout) if options.check else "SQL edition"
     installed, available = found[0]["installed_version"], found[0]["default_version"]
     result["from"] = result["to"] = installed
     # --check also looks ahead, to the releases that the server does not have yet.

@@ -5,13 +5,14 @@ may therefore read only PostgreSQL's catalogs and our tables, and never call our
 """
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
 from outbox_relay.admin.session import Connection, Row, version_number
 from outbox_relay.cli.database import Server, limited_lock_waits, query, transaction
 from outbox_relay.cli.exits import Failure
+from outbox_relay.cli.upgrade import rules
 
 
 @dataclass(frozen=True)
@@ -88,7 +89,8 @@ CALLS = rf"""
                 ELSE EXISTS (SELECT FROM default_paths AS d WHERE d.path ~* '\moutbox\M')
                      OR NOT EXISTS (SELECT FROM pg_proc AS other WHERE other.proname = r.proname AND other.oid <> r.oid
                                     UNION ALL SELECT FROM pg_class WHERE relname = r.proname) END"""
-SHARED = {"members": MEMBERS, "removed": REMOVED_ROUTINES, "sources": SOURCES, "default_paths": DEFAULT_PATHS, "calls": CALLS}
+SHARED = {"members": MEMBERS, "removed": REMOVED_ROUTINES, "sources": SOURCES, "default_paths": DEFAULT_PATHS, "calls": CALLS,
+          "rules": rules.RULES, "secrets": rules.SECRETS}
 
 # A view depends on a function through its rule, which users do not know by name.
 DEPENDENTS = """
@@ -124,7 +126,24 @@ CREDENTIALS = """
              WHERE option_name ~ '^credentials_'
                AND ('pg_foreign_data_wrapper'::regclass, srvfdw) IN (TABLE members)) AS s (source)"""
 
+# These concern the SQL edition too.
+OF_RULES = (
+    Check("2.0", "secret columns",
+          "2.0 hides the columns that may hold a secret. Each alter_rule() below keeps publishing those of a table, so remove "
+          'the real secrets from its "include" first. For a manual trigger, add "include" to its rule after the update.',
+          rules.HIDDEN_COLUMNS),
+    Check("2.0", "secret keys",
+          'The key of these tables looks like a secret, and the update cannot hide it. Give the rule another "entity_id", or '
+          "untrack the table. If it is no secret, name it in the migration that tracks the table.", rules.SECRET_KEYS),
+    Check("2.0", "initiator settings",
+          "2.0 takes no JSON object for an initiator, and refuses a new rule with an entry that names no setting. To take one "
+          'member of a JSON setting, write "request.jwt.claims->>sub".', rules.SETTINGS),
+)
 CHECKS = (
+    *OF_RULES,
+    Check("2.0", "deferrable keys",
+          "2.0 merges each transaction's changes of a row in these tables, so that a copy loses no row. Each alter_rule() below "
+          "keeps one event per change. Remove it unless your receivers need that.", rules.DEFERRABLE_KEYS),
     Check("2.0", "dependent objects",
           "These objects depend on a routine that 2.0 removes. The update fails until you change or drop them.", DEPENDENTS),
     Check("2.0", "routines",
@@ -188,15 +207,27 @@ def cron_jobs(server: Server, connection: Connection, lock_timeout: float) -> tu
         return [], f'database "{home}" cannot be read: {failure.args[0]}'
 
 
+def items_of(checks: Iterable[Check], connection: Connection, jobs: list[Row], jobs_error: str | None) -> list[Row]:
+    shared = ", ".join(f"{name} AS ({sql})" for name, sql in SHARED.items())
+    values = {"removed": json.dumps(REMOVED), "jobs": json.dumps(jobs, ensure_ascii=False), "jobs_error": jobs_error,
+              "rules": rules.as_json(connection)}
+    return [{"check": check.name} | item for check in checks for item in query(
+        connection, f"WITH {shared} SELECT * FROM ({check.query}) AS item (object, advice, keep) ORDER BY 1, 2", **values)]
+
+
+def run_on_sql_edition(connection: Connection, lock_timeout: float) -> list[Row] | None:
+    """None if it is up to date."""
+    with reading(connection, lock_timeout):
+        if query(connection, "SELECT 1 WHERE to_regproc('outbox.secret_columns') IS NOT NULL"):
+            return None
+        return items_of(OF_RULES, connection, [], None)
+
+
 def run(checks: list[Check], server: Server, connection: Connection, lock_timeout: float) -> list[Row]:
     if not checks:
         return []
-    shared = ", ".join(f"{name} AS ({sql})" for name, sql in SHARED.items())
     with reading(connection, lock_timeout):
         # Row security would hide other roles' jobs, and so make the list look complete.
         if connection.info.parameter_status("is_superuser") != "on":
             raise Failure("only a superuser can check or upgrade a database", "Choose another role with -U or PGUSER.")
-        jobs, jobs_error = cron_jobs(server, connection, lock_timeout)
-        values = {"removed": json.dumps(REMOVED), "jobs": json.dumps(jobs, ensure_ascii=False), "jobs_error": jobs_error}
-        return [{"check": check.name} | item for check in checks for item in query(
-            connection, f"WITH {shared} SELECT * FROM ({check.query}) AS item (object, advice, keep) ORDER BY 1, 2", **values)]
+        return items_of(checks, connection, *cron_jobs(server, connection, lock_timeout))

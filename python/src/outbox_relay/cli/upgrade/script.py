@@ -14,6 +14,7 @@ from outbox_relay.cli.output import BEYOND_PLAIN_ASCII, printable
 from outbox_relay.cli.upgrade.checks import CHECKS
 
 UPDATE = "ALTER EXTENSION outbox_relay UPDATE"
+UPDATE_OF_SQL_EDITION = "\\set sql_edition `outbox-relay sql-edition`\n:sql_edition"
 EXPLANATIONS = {check.name: check.explanation for check in CHECKS}
 # What format() makes of %I and %L.
 QUOTED = re.compile(r"""(?:"[^"]*")+|E?(?:'[^']*')+""")
