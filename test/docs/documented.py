@@ -47,7 +47,7 @@ def test_every_example_of_capture_makes_what_is_shown_below_it(make_server, note
     # Each key of a rule is in the table.
     pg.execute("CREATE TABLE plain (id int PRIMARY KEY)", dbname="model")
     keys = set(pg.value("""SELECT outbox.track('plain', '{"lists": {"ids": {"table": "plain", "key": "id", "value": "id"}},
-                                                          "watch": ["id"], "excluded_changes": true}')""",
+                                                          "watch": ["id"], "excluded_changes": true, "include": ["id"]}')""",
                         dbname="model"))
     table = section("reference/rules.md", "## Rule keys").split("###")[0]
     assert set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\|([^|]*)\|", table, re.MULTILINE)))) == keys
