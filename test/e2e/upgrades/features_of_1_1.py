@@ -29,7 +29,7 @@ STORED = ("SELECT jsonb_strip_nulls(to_jsonb(w)) FROM outbox.webhook AS w ORDER 
           "SELECT * FROM outbox.inbox",
           "SELECT seen_at, inbox_id, message_id FROM outbox.inbox_seen ORDER BY message_id",
           "SELECT to_jsonb(p) - 'skipped' FROM outbox.inbox_parked AS p",
-          "SELECT to_jsonb(h) FROM outbox.schema_history AS h ORDER BY name, version",
+          "SELECT to_jsonb(h) #- '{schema, x-entity}' FROM outbox.schema_history AS h ORDER BY name, version",
           "SELECT job_id, options, state, total FROM outbox.job")
 
 

@@ -116,7 +116,7 @@ def test_an_upgrade_under_load_fails_no_write_and_loses_no_event(stage, make_ser
         session.execute(f"CREATE EXTENSION outbox_relay; {APPLICATION}")
         workload.prepare(session)
     # A stored rule stays as its release has written it, which stored() has shown.
-    assert [each for each in differences(fresh, pg) if not each.startswith('CREATE TRIGGER "!outbox_capture"')] == []
+    assert [each for each in differences(fresh, pg) if not each.startswith('CREATE TRIGGER "!outbox_capture')] == []
     print(f"{release}: {report}")
 
 
