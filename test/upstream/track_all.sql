@@ -1,6 +1,6 @@
 -- Tracks every new table, and writes its rows into the log as checkpoints for oracle.py. A table's entity is its OID.
 --
--- ALTER and DROP change rows without events. So a table is compared before such a command, and gets a new baseline after it.
+-- ALTER and DROP change rows without row events. So a table is compared before such a command, and gets a new baseline after it.
 -- A checkpoint is an event too, so it has its place among the table's events, and is rolled back with them.
 CREATE SCHEMA oracle;
 
@@ -38,7 +38,7 @@ BEGIN
 END $$;
 
 -- A rule is replaced only if the table's key has changed, which its schema_version shows. It must follow other changes by itself.
-CREATE FUNCTION oracle.track(tab oid) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION oracle.track(tab oid) RETURNS void LANGUAGE plpgsql SET outbox.replace_rules = on AS $$
 DECLARE
     wanted jsonb := oracle.wanted_rule(tab);
 BEGIN
@@ -80,7 +80,8 @@ BEGIN
     END IF;
     OPEN query FOR
     EXECUTE format('SELECT ARRAY(SELECT to_json(r.*)::text FROM (SELECT %s FROM %s %s WHERE %s) AS r)',
-                   (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM oracle.columns WHERE attrelid = tab),
+                   (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM oracle.columns
+                     WHERE attrelid = tab AND (oracle.rule_of(tab) -> 'hidden' ? attname) IS NOT TRUE),
                    CASE WHEN NOT is_partitioned THEN 'ONLY' END, tab::regclass,
                    coalesce(oracle.rule_of(tab) ->> 'condition', 'true'));
     RETURN oracle.fetch_as_payload(query);
@@ -164,7 +165,7 @@ BEGIN
     END IF;
 END $$;
 
--- TRUNCATE would hide earlier faults. That of a single partition makes no event.
+-- TRUNCATE would hide earlier faults. That of a single partition makes no row event.
 CREATE FUNCTION oracle.on_truncate() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE
     root oid := coalesce(pg_partition_root(TG_RELID), TG_RELID);
