@@ -48,7 +48,8 @@ def test_a_rule_follows_django_migrations(pg):
             migrations.RunSQL("UPDATE shop_member SET name = 'Ada'"))
     connection.close()
     assert pg.execute(NEWEST) == [("user.updated", "1", None, {"number": 1, "name": "Ada", "twice": 2})]
-    assert pg.value("SELECT count(*) FROM outbox.event") == 3
+    assert pg.value("SELECT array_agg(event_type ORDER BY id) FROM outbox.event") == [
+        "user.created", "user.deleted", "outbox.uncaptured", "user.updated"]
 
 
 @pytest.mark.parametrize("queries", [False, True], ids=["lists", "queries"])

@@ -55,7 +55,8 @@ def test_an_update_finishes_while_monitoring_is_queried_without_a_pause(pg):
         with pg.connect(prepare_threshold=None) as session:
             started.wait(30)
             while not done.is_set():
-                with suppress(psycopg.errors.ObjectNotInPrerequisiteState):
+                # A call that the commit overtakes still has the old body, which names functions that the update has dropped.
+                with suppress(psycopg.errors.ObjectNotInPrerequisiteState, psycopg.errors.UndefinedFunction):
                     session.execute(statement)
             session.execute(statement)
 
