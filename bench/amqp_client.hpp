@@ -6,10 +6,13 @@
 
 #include <chrono>
 #include <cstdint>
+#include <memory>
 #include <stdexcept>
 #include <string>
 
 namespace bench {
+
+using Connection = std::unique_ptr<amqp_connection_state_t_, decltype(&amqp_destroy_connection)>;
 
 inline void require(int status, const char *what)
 {
@@ -24,10 +27,10 @@ inline void require(const amqp_rpc_reply_t &reply, const char *what)
 }
 
 // Logged in, with the channel publish_channel open.
-inline outbox::transport::Connection connect(const std::string &url)
+inline Connection connect(const std::string &url)
 {
     const outbox::transport::AmqpUrl to = outbox::transport::parse_amqp_url(url);
-    outbox::transport::Connection connection(amqp_new_connection());
+    Connection connection(amqp_new_connection(), amqp_destroy_connection);
     amqp_socket_t *socket = amqp_tcp_socket_new(connection.get());
     require(amqp_socket_open(socket, to.endpoints.front().host.c_str(), to.endpoints.front().port), "connect");
     require(amqp_login(connection.get(), to.vhost.c_str(), 0, 131072, 0, AMQP_SASL_METHOD_PLAIN, to.user.c_str(),

@@ -58,7 +58,7 @@ using Arrival = std::pair<std::string, std::int64_t>;
 
 std::vector<Arrival> consume(const Options &options)
 {
-    const Connection connection = bench::connect(options.url);
+    const bench::Connection connection = bench::connect(options.url);
     amqp_basic_consume(connection.get(), publish_channel, as_bytes(options.queue), amqp_empty_bytes, 0 /* no_local */,
                        1 /* no_ack */, 0 /* exclusive */, amqp_empty_table);
     bench::require(amqp_get_rpc_reply(connection.get()), "basic.consume");

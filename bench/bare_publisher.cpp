@@ -235,7 +235,7 @@ class Publisher {
     }
 
     Options options_;
-    Connection connection_;
+    bench::Connection connection_;
     std::string body_;
     std::array<amqp_table_entry_t, 8> headers_{
         number_header("outbox-id", 1764547200000000),
