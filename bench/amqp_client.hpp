@@ -10,6 +10,12 @@
 #include <stdexcept>
 #include <string>
 
+#if __has_include(<rabbitmq-c/tcp_socket.h>)
+#include <rabbitmq-c/tcp_socket.h>
+#else
+#include <amqp_tcp_socket.h>
+#endif
+
 namespace bench {
 
 using Connection = std::unique_ptr<amqp_connection_state_t_, decltype(&amqp_destroy_connection)>;

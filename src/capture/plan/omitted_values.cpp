@@ -113,23 +113,22 @@ text *without_largest_values(const text *payload, const ColumnList &identity, co
     List *key_members = NIL;
     for (const Column &column : std::span(identity.columns, identity.count))
         key_members = lappend(key_members, const_cast<char *>(column.key));
-    pg::Vector<PayloadMember *> candidates;
+    pg::Vector<std::pair<std::size_t, PayloadMember *>> candidates; // with their sizes
     for (PayloadMember &member : parts.members) {
         member.is_omitted = has_key(member.is_data ? omissions.data : omissions.previous, member.name);
         if (!member.is_omitted && !(member.is_data && has_key(key_members, member.name)))
-            candidates.push_back(&member);
+            candidates.push_back({member.whole.size(), &member});
     }
     // Of two equal values, the old one goes first.
-    std::ranges::sort(candidates, std::greater(),
-                      [](PayloadMember *member) { return std::pair(member->whole.size(), member); });
+    std::ranges::sort(candidates, std::greater());
 
     text *whole = write_shortened(parts, omissions, size);
     std::size_t estimate = VARSIZE_ANY_EXHDR(whole);
     pfree(whole);
-    for (PayloadMember *member : candidates)
+    for (const auto &[member_size, member] : candidates)
         if (estimate > limit) {
             member->is_omitted = true;
-            estimate -= member->whole.size() - member->name.size() - 1; // its name moves to "omitted", with a comma
+            estimate -= member_size - member->name.size() - 1; // its name moves to "omitted", with a comma
         }
     text *shortened = write_shortened(parts, omissions, size);
     return VARSIZE_ANY_EXHDR(shortened) <= limit ? shortened : nullptr;

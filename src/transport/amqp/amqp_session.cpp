@@ -133,8 +133,9 @@ void Opening::log_in()
 
 void Opening::authenticate(const amqp_connection_start_t &start)
 {
-    const auto offers = [&](const std::string &mechanism) {
-        return (" " + std::string(as_view(start.mechanisms)) + " ").find(" " + mechanism + " ") != std::string::npos;
+    const auto between_spaces = [](std::string_view words) { return std::string(" ").append(words).append(" "); };
+    const auto offers = [&](std::string_view mechanism) {
+        return between_spaces(as_view(start.mechanisms)).find(between_spaces(mechanism)) != std::string::npos;
     };
     const AmqpUrl &url = target_.url;
     uses_certificate_ = url.parameters.external_login || !offers("PLAIN");

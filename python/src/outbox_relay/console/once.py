@@ -9,7 +9,7 @@ import hashlib
 import secrets
 import threading
 from collections.abc import Callable, Mapping
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from functools import wraps
 from typing import Any
 
@@ -45,7 +45,10 @@ def seal(endpoint: str, fields: Fields) -> Markup:
 
 def act(view: View, function: str, state: State | None) -> Response:
     fields = request.args.to_dict() | request.form.to_dict()
-    with NAME_LOCKS[hash(fields.get("name")) % len(NAME_LOCKS)] if state else nullcontext():
+    lock: AbstractContextManager[Any] = nullcontext()
+    if state:
+        lock = NAME_LOCKS[hash(fields.get("name")) % len(NAME_LOCKS)]
+    with lock:
         # Without the privilege, the database refuses the call, and says more than a comparison would.
         if state and may_use(function) and digest(state(fields)) != request.form["seen"]:
             abort(409, STALE)
@@ -67,7 +70,7 @@ def acts_on(function: str, state: State | None) -> Callable[[View], View]:
                 if submission.values is None:
                     submission.values = values      # also if it fails, because a lost connection may have committed
                     response = act(view, function, state)
-                    submission.result = Result(response.get_data(), response.status_code, list(response.headers),
+                    submission.result = Result(response.get_data(), response.status_code, response.headers.to_wsgi_list(),
                                                list(session.get("_flashes", [])))
                     return response
                 if not (result := submission.result) or submission.values != values:
