@@ -118,7 +118,7 @@ def test_a_client_receives_fails_and_acknowledges(brokerless, rolls_back):
         if rolls_back:
             assert len(client.receive(2)) == 2
             client.session.rollback()       # the keeper records the search
-        assert len(client.receive(clause="WHERE id > 0 ORDER BY id")) == 4
+        assert client.receive(clause="WHERE id > 0 ORDER BY id") == [("1", 1), ("2", 1)]
         client.ack_events([0], failed=1)
         assert sorted(client.take(3)) == [("1", 2), ("2", 1), ("2", 2)]
 
