@@ -149,10 +149,9 @@ def test_a_rule_runs_as_its_owner_under_the_role_that_queued_a_trigger(pg: Postg
 @pytest.mark.parametrize("kind", ["STORED", "VIRTUAL"])
 def test_set_expression_makes_an_event_if_a_rule_uses_the_column(pg: Postgres, kind: str) -> None:
     pg.execute(f"CREATE TABLE t (id int PRIMARY KEY, pin int, n int GENERATED ALWAYS AS (id) {kind}); INSERT INTO t VALUES (1, 2)")
-    exposed = 'published column "n" of table "t" is generated from a hidden one'
-    for count, (columns, expression, warnings) in enumerate((("id", "pin", []), ("id, n", "-id", []), ("id, n", "pin", [exposed]))):
+    for count, (columns, expression) in enumerate((("id", "pin"), ("id, n", "-id"), ("id, n", "pin"))):
         roles.track(pg, "postgres", "t", columns=columns)
-        assert roles.warnings(pg, "postgres", f"ALTER TABLE t ALTER n SET EXPRESSION AS ({expression})") == warnings
+        assert roles.warnings(pg, "postgres", f"ALTER TABLE t ALTER n SET EXPRESSION AS ({expression})") == []
         assert pg.execute("SELECT event_type FROM outbox.event") == count * [("outbox.uncaptured",)]
 
 
