@@ -197,6 +197,8 @@ def test_numbers_are_strings_also_in_arrays_and_composites(db):
         "id": 1, "ids": [["9007199254740993", None], ["2", "3"]], "few": [1], "costs": ["5"], "none": None,
         "prices": [{"amount": "1.10", "places": 2, "tags": [], "note": {"n": 1}},
                    {"amount": "NaN", "places": None, "tags": ["7"], "note": None}, None]}
+    db.run("""INSERT INTO users (id, none) VALUES (2, ROW(NULL, 1, NULL, '"\\u0000"'))""")
+    assert db.news()[0][2]["data"]["none"]["note"] == "\0"
 
 
 class Secrets:

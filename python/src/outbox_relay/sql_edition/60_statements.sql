@@ -44,6 +44,8 @@ BEGIN
         THEN (SELECT coalesce(json_object_agg(key, outbox.quote_numbers(field, atttypid) ORDER BY attnum), '{}')
                 FROM json_each(value) AS f (key, field) JOIN pg_attribute ON attrelid = t.typrelid AND attname = key::name)
         ELSE value END;
+EXCEPTION WHEN data_exception THEN
+    RETURN value;       -- a json field has an escape that text cannot hold, which must not fail the write
 END $$;
 
 -- The column's value, in a type that is safe for to_json().
