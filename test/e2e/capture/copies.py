@@ -181,12 +181,16 @@ def test_a_function_of_a_rule_sees_the_rows_of_a_table_that_is_rewritten_meanwhi
               CREATE FUNCTION known() RETURNS bigint STABLE LANGUAGE plpgsql
                   AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN (SELECT count(*) FROM names); END'""")
     db.track("t", {"data_query": "SELECT $1.id WHERE known() > 0", "serialize": serialize})
-    with ThreadPoolExecutor() as pool, db.pg.connect() as maintenance:
-        maintenance.execute("SELECT pg_advisory_lock(7)")
+    # REPACK starts by waiting for the transactions that write, so it comes first, and a reader keeps it from finishing.
+    with ThreadPoolExecutor() as pool, db.pg.connect() as reader:
+        reader.execute("SELECT pg_advisory_lock(7); BEGIN; LOCK names IN ACCESS SHARE MODE")
+        rewriting = pool.submit(db.pg.execute, rewrite(db.pg, "names"))
+        wait_until(lambda: db.pg.execute("SELECT 1 FROM pg_locks WHERE locktype = 'relation' AND NOT granted"))
         write = pool.submit(db.run, "INSERT INTO t VALUES (1), (2)")
-        wait_until(lambda: maintenance.execute("SELECT FROM pg_locks WHERE NOT granted").fetchall())
-        maintenance.execute(rewrite(db.pg, "names"))
-        maintenance.execute("SELECT pg_advisory_unlock(7)")
+        wait_until(lambda: db.pg.execute("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"))
+        reader.execute("COMMIT")
+        rewriting.result()
+        reader.execute("SELECT pg_advisory_unlock(7)")
         write.result()
     assert types(db) == ["t.created 1", "t.created 2"]
 
