@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from harness import editions, seeds
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked
 
 PARTITIONED = """CREATE TABLE t (id int PRIMARY KEY {}, n int, body text, deleted_at timestamptz) PARTITION BY RANGE (id);
                  CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (10); CREATE TABLE high PARTITION OF t DEFAULT"""
@@ -185,9 +185,9 @@ def test_a_function_of_a_rule_sees_the_rows_of_a_table_that_is_rewritten_meanwhi
     with ThreadPoolExecutor() as pool, db.pg.connect() as reader:
         reader.execute("SELECT pg_advisory_lock(7); BEGIN; LOCK names IN ACCESS SHARE MODE")
         rewriting = pool.submit(db.pg.execute, rewrite(db.pg, "names"))
-        wait_until(lambda: db.pg.execute("SELECT 1 FROM pg_locks WHERE locktype = 'relation' AND NOT granted"))
+        wait_blocked(db.pg, by=reader.info.backend_pid)
         write = pool.submit(db.run, "INSERT INTO t VALUES (1), (2)")
-        wait_until(lambda: db.pg.execute("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"))
+        wait_blocked(db.pg, db.session.info.backend_pid, by=reader.info.backend_pid)
         reader.execute("COMMIT")
         rewriting.result()
         reader.execute("SELECT pg_advisory_unlock(7)")
