@@ -158,6 +158,7 @@ def test_a_description_of_up_to_five_megabytes_is_delivered_and_blocks_nothing(p
     assert [(body["data"]["name"], body["activity"]["new_value"]) for body in others] == [("b", "b"), ("b", 3), ("b", "high")]
 
 
+@pytest.mark.deadline       # the transform of 10 MB must end within its timeout
 def test_an_initiator_that_is_no_user_and_a_truncated_event_are_sent(pg, plane, receiver):
     plane("INSERT INTO webhooks (workspace_id, url, issue_comment) VALUES (%s, %s, true)", WORKSPACE, receiver.url)
     (issue,) = plane("INSERT INTO issues (name) VALUES ('n') RETURNING id").fetchone()
