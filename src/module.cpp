@@ -21,11 +21,11 @@
 #include "replica/apply_status.hpp"
 #include "supervisor/utility_hook.hpp"
 #include "supervisor/launcher.hpp"
-#include "supervisor/restore_mark.hpp"
 #include "worker/commit_wakeup.hpp"
 #include "worker/crash_mark.hpp"
 #include "worker/notes.hpp"
 #include "worker/registry.hpp"
+#include "worker/restore_mark.hpp"
 #include "worker/schedule_alarm.hpp"
 #include "stats/capture_stats.hpp"
 #include "stats/lane_stats.hpp"
@@ -59,6 +59,7 @@ auto shared_areas()
                       outbox::stats::capture_stats_area(),
                       outbox::worker::lane_interests_area(),
                       outbox::worker::notes::shared_area(),
+                      outbox::worker::restore_mark_area(),
                       outbox::replica::apply_status_area(),
                       outbox::consumer::shared_lanes_area()};
 }
@@ -87,7 +88,7 @@ void attach_shmem()
         area.attach(memory, !found, area.locks > 0 ? GetNamedLWLockTranche(area.name) : nullptr);
     }
     LWLockRelease(AddinShmemInitLock);
-    outbox::supervisor::find_restore_mark();
+    outbox::worker::find_restore_mark();
     outbox::stats::keep_stats();
     outbox::relay::count_crashes_at_exit();
 }
@@ -122,6 +123,7 @@ void _PG_init()
 
     outbox::pg::mark_preloaded();
     outbox::capture::install_statement_tags();
+    outbox::worker::define_restore_settings();
     outbox::pg::settings::define(
         find_url_problem, [](const char *text) { return outbox::capture::is_traceparent(text); },
         [](const char *text) { return outbox::capture::is_tracestate(text); },

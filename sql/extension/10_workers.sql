@@ -18,6 +18,11 @@ CREATE OR REPLACE FUNCTION outbox.wake_workers() RETURNS void
     AS 'MODULE_PATHNAME', 'outbox_wake_workers';
 COMMENT ON FUNCTION outbox.wake_workers IS 'Internal. Wakes the workers of webhooks and jobs when the transaction commits.';
 
+CREATE OR REPLACE FUNCTION outbox.announce_change() RETURNS void
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_announce_change';
+COMMENT ON FUNCTION outbox.announce_change IS 'Internal. Makes all workers of this database reload their destinations at commit.';
+
 CREATE OR REPLACE FUNCTION outbox.workers()
     RETURNS TABLE (kind text, name text, lane smallint, failed boolean, waited interval, processes_needed integer)
     LANGUAGE c SET search_path = pg_catalog, pg_temp

@@ -1,9 +1,10 @@
 
--- The pause after a restore from a physical backup, which src/supervisor/restore_mark.hpp detects.
+-- The pause of a server that is a copy, which src/worker/restore_mark.hpp detects.
 --
 -- Until a database has dealt with the server's mark, all its destinations count as paused, so nothing is delivered before the
 -- keeper has its turn. The pause is then stored for each, and a resume ends it for one. It is apart from a manual pause, and
--- changes no log_id, so a resume keeps a relay's start, and the original's own pauses stay.
+-- changes no log_id, so a resume keeps a relay's start, and the original's own pauses stay. The mark -1 holds a promoted
+-- standby, which may be no copy, so it is never stored.
 
 -- 1 is the relay "default", which may have no row yet. A template copy is newer than the mark, and has the pause of a dump.
 CREATE OR REPLACE VIEW outbox.paused_by_restore AS
@@ -12,26 +13,28 @@ CREATE OR REPLACE VIEW outbox.paused_by_restore AS
     SELECT id, pg_postmaster_start_time()
       FROM (SELECT relay_id::bigint FROM outbox.relay UNION SELECT webhook_id FROM outbox.webhook UNION SELECT inbox_id FROM outbox.inbox
             UNION SELECT pull_id FROM outbox.pull UNION VALUES (1), (0), (-1)) AS d (id)
-     WHERE current_setting('outbox_relay.restore_mark', true) <> '0'
-       AND EXISTS (SELECT FROM outbox.installation JOIN pg_catalog.pg_database AS d ON d.oid = database_oid, outbox.restore_protection
-                    WHERE datname = current_database() AND restore_mark <> current_setting('outbox_relay.restore_mark', true));
+     WHERE current_setting('outbox_relay.restore_mark', true) <> '0' AND current_setting('outbox_relay.pause_restored', true) = 'on'
+       AND EXISTS (SELECT FROM outbox.installation JOIN pg_catalog.pg_database AS d ON d.oid = database_oid
+                    WHERE datname = current_database()
+                      AND nullif(restore_mark, '-1') IS DISTINCT FROM current_setting('outbox_relay.restore_mark', true));
 COMMENT ON VIEW outbox.paused_by_restore IS
-    'Internal. The relays, webhooks, inboxes and pulls that a restore has paused. 0 stands for the scheduled events, and -1 for '
-    'the archive.';
+    'Internal. The relays, webhooks, inboxes and pulls that are paused because the server is a copy. 0 stands for the scheduled '
+    'events, and -1 for the archive.';
 
--- The mark is dealt with before the database opts in, so that a restore from before that never pauses it.
+-- The mark can appear at any moment. It is read before the view, which has therefore seen it too.
 CREATE OR REPLACE FUNCTION outbox.store_restore_pause() RETURNS void
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    DELETE FROM outbox.restore_protection WHERE current_setting('outbox_relay.pause_restored') = 'off';
-    WITH seen AS (UPDATE outbox.installation SET restore_mark = current_setting('outbox_relay.restore_mark')
-                   WHERE current_setting('outbox_relay.restore_mark') NOT IN ('0', restore_mark) RETURNING 1)
-    INSERT INTO outbox.restore_pause SELECT id, min(paused_at) FROM outbox.paused_by_restore WHERE EXISTS (TABLE seen) GROUP BY id
-        ON CONFLICT (id) DO UPDATE SET paused_at = excluded.paused_at, ended_at = NULL;
-    INSERT INTO outbox.restore_protection
-    SELECT clock_timestamp() WHERE current_setting('outbox_relay.pause_restored') = 'on' AND NOT EXISTS (TABLE outbox.restore_protection);
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    mark CONSTANT integer := current_setting('outbox_relay.restore_mark');
+BEGIN
+    IF mark > 0 THEN
+        WITH seen AS (UPDATE outbox.installation SET restore_mark = mark WHERE restore_mark <> mark::text RETURNING 1)
+        INSERT INTO outbox.restore_pause SELECT id, min(paused_at) FROM outbox.paused_by_restore WHERE EXISTS (TABLE seen) GROUP BY id
+            ON CONFLICT (id) DO UPDATE SET paused_at = excluded.paused_at, ended_at = NULL;
+    END IF;
+END
 $$;
-COMMENT ON FUNCTION outbox.store_restore_pause IS
-    'Internal. Stores outbox.paused_by_restore, and what the setting outbox_relay.pause_restored says.';
+COMMENT ON FUNCTION outbox.store_restore_pause IS 'Internal. Stores outbox.paused_by_restore.';
 
 -- Nobody can resume the scheduled events or an unused "default", so they go on with the first destination. Neither reaches
 -- anything outside by itself.
@@ -48,7 +51,7 @@ $$;
 COMMENT ON FUNCTION outbox.end_restore_pause IS 'Internal. Removes a row from outbox.paused_by_restore.';
 
 -- A test copy may try one destination, and must not write to the original's archive then. So the archive of a dump starts with
--- the last destination, when the database has evidently moved, and that of a physical backup only with outbox.archive_to().
+-- the last destination, when the database has evidently moved, and that of a copied server only with a call of its own.
 CREATE OR REPLACE FUNCTION outbox.begin_resume(kind text, name text) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -71,3 +74,24 @@ END
 $$;
 COMMENT ON FUNCTION outbox.begin_resume IS
     'Internal. What a resume does about a restore or a copy. It must run before the destination gets this database''s log_id.';
+
+CREATE OR REPLACE FUNCTION outbox.resume_restored() RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_setting('outbox_relay.restore_mark') = '-1' THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = 'the server was just promoted, and does not know yet whether it is a copy',
+              HINT = 'Stop its former primary, which ends the wait. Otherwise repeat the call in a minute.';
+    END IF;
+    PERFORM outbox.store_restore_pause();
+    PERFORM outbox.lock_webhook(name) FROM outbox.webhook JOIN outbox.paused_by_restore ON id = webhook_id ORDER BY id;
+    UPDATE outbox.restore_pause SET ended_at = clock_timestamp() WHERE ended_at IS NULL;
+    IF NOT FOUND THEN
+        RAISE NOTICE 'nothing was paused because the server is a copy'
+              USING HINT = 'Use outbox.resume_destination() for other pauses, such as that of a dump.';
+    END IF;
+    PERFORM outbox.announce_change();
+END
+$$;
+COMMENT ON FUNCTION outbox.resume_restored IS
+    'Ends the pause of this database on a server that was restored or copied. Other pauses stay. Errors: '
+    'object_not_in_prerequisite_state.';

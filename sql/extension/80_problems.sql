@@ -44,17 +44,20 @@ CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.probl
 $$;
 COMMENT ON FUNCTION outbox.database_problems IS 'Internal. The part of outbox.problems() that concerns capture and retention.';
 
--- Other pauses never page, because someone has chosen them. What waits for an inbox or pull is not known here.
-CREATE OR REPLACE FUNCTION outbox.restore_problems(max_delay interval) RETURNS SETOF outbox.problem
+-- Other pauses never page, because someone has chosen them. Nor does the short wait after a promotion.
+CREATE OR REPLACE FUNCTION outbox.server_copy_problems() RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN bool_or(p.paused_at < clock_timestamp() - max_delay AND (kind IN ('inbox', 'pull') OR d.backlog > 0))
-                THEN 'failing' ELSE 'degraded' END, 'restored from a backup', NULL, NULL::smallint,
-           format('%s of the destinations are paused, since %s', count(*), date_trunc('second', min(p.paused_at)))
+    SELECT CASE current_setting('outbox_relay.restore_mark') WHEN '-1' THEN 'degraded' ELSE 'failing' END,
+           'restored from a backup', NULL, NULL::smallint,
+           concat(format('%s of the destinations are paused because ', count(*)),
+                  coalesce(nullif(current_setting('outbox_relay.restore_evidence'), ''), 'the server was restored or copied'),
+                  CASE WHEN current_setting('outbox_relay.restore_mark') <> '-1'
+                       THEN ': if this server replaces the original, call outbox.resume_restored()' END)
       FROM outbox.paused_by_restore AS p JOIN outbox.destination_state AS s USING (id) JOIN outbox.destinations AS d USING (kind, name)
      WHERE EXISTS (TABLE outbox.paused_by_restore) AND NOT s.paused AND d.state = 'paused'
     HAVING count(*) > 0
 $$;
-COMMENT ON FUNCTION outbox.restore_problems IS 'Internal. The part of outbox.problems() that concerns a restore from a physical backup.';
+COMMENT ON FUNCTION outbox.server_copy_problems IS 'Internal. The part of outbox.problems() that concerns a server that is a copy.';
 
 CREATE OR REPLACE FUNCTION outbox.inbox_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$

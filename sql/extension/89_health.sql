@@ -6,7 +6,7 @@ CREATE OR REPLACE FUNCTION outbox.problems_with_kind(max_delay interval)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT 'relay', * FROM outbox.relay_problems(max_delay)
     UNION ALL SELECT 'relay', * FROM outbox.database_problems()
-    UNION ALL SELECT NULL, * FROM outbox.restore_problems(max_delay)
+    UNION ALL SELECT NULL, * FROM outbox.server_copy_problems()
     UNION ALL SELECT 'inbox', * FROM outbox.inbox_problems(max_delay)
     UNION ALL SELECT 'relay', * FROM outbox.queue_problems()
     UNION ALL SELECT 'pull', * FROM outbox.pull_problems(max_delay)

@@ -1,10 +1,11 @@
 
 -- The changes of release 1.6.
 
--- The pause after a restore from a physical backup. A restore procedure for 1.5 must keep working, so an updated database has to
--- opt in.
+-- The pause after a restore from a physical backup.
 
 ALTER TABLE outbox.installation ADD restore_mark text NOT NULL DEFAULT coalesce(current_setting('outbox_relay.restore_mark', true), '0');
+-- A mark without evidence is from a library that has let this database deliver since. Any other has yet to pause it.
+UPDATE outbox.installation SET restore_mark = '0' WHERE current_setting('outbox_relay.restore_evidence') <> '';
 
 CREATE TABLE outbox.restore_protection (
     since timestamptz PRIMARY KEY DEFAULT clock_timestamp()
@@ -15,14 +16,6 @@ CREATE TABLE outbox.restore_pause (
     paused_at timestamptz NOT NULL,
     ended_at  timestamptz
 );
-
-DO $$
-BEGIN
-    RAISE INFO 'a server that is restored from a physical backup of this database still delivers as the original does' USING
-        HINT = 'To start such a copy paused, set outbox_relay.pause_restored = on and reload. Then add the resume to your '
-               'procedure for a disaster.';
-END
-$$;
 
 -- Pulls that keep their rows at the source.
 

@@ -34,7 +34,7 @@ int confirm_timeout;
 int stop_timeout;
 int worker_memory_limit;
 bool hold_scheduled;
-int restore_mark;
+bool pause_restored;
 int claim_timeout;
 int crash_limit;
 int max_in_flight;
@@ -67,9 +67,6 @@ namespace {
 // Their values are those of relay/message/policies.hpp.
 const config_enum_entry orderings[] = {{"strict", 0, false}, {"pipelined", 1, false}, {nullptr, 0, false}};
 const config_enum_entry unroutable_choices[] = {{"park", 0, false}, {"discard", 1, false}, {nullptr, 0, false}};
-const config_enum_entry restore_choices[] = {{"keep", 0, false}, {"on", 1, false},   {"off", 2, false},
-                                             {"true", 1, true},  {"false", 2, true}, {nullptr, 0, false}};
-int pause_restored; // only SQL reads it
 const config_enum_entry dead_choices[] = {{"release", 0, false}, {"block", 1, false}, {nullptr, 0, false}};
 
 // Its values are those of relay::LogFormat.
@@ -398,14 +395,8 @@ void define(UrlCheck check, FormCheck traceparent_check, FormCheck tracestate_ch
 
     DefineCustomBoolVariable("outbox_relay.hold_scheduled", "Keeps scheduled events from being released.", nullptr,
                              &hold_scheduled, false, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
-    define_choice("outbox_relay.pause_restored",
-                  "Selects whether a database is paused after a restore from a physical backup.", &pause_restored,
-                  restore_choices);
-    // A setting, because views can read that without any privilege of their users.
-    DefineCustomIntVariable("outbox_relay.restore_mark",
-                            "Shows which restore from a physical backup has made this server.", nullptr, &restore_mark,
-                            0, 0, INT_MAX, PGC_INTERNAL, GUC_NOT_IN_SAMPLE | GUC_NO_SHOW_ALL | GUC_DISALLOW_IN_FILE,
-                            nullptr, nullptr, nullptr);
+    DefineCustomBoolVariable("outbox_relay.pause_restored", "Pauses the destinations of a server that is a copy.",
+                             nullptr, &pause_restored, true, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
     DefineCustomIntVariable("outbox_relay.clock_offset", "Sets an offset for the clock that generates event IDs.",
                             "For tests.", &clock_offset, 0, -1000000000, 1000000000, PGC_SUSET,
                             GUC_UNIT_S | GUC_NOT_IN_SAMPLE | GUC_NO_SHOW_ALL, nullptr, nullptr, nullptr);

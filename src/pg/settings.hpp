@@ -54,7 +54,7 @@ extern int worker_memory_limit; // kilobytes; 0: none
 extern int claim_timeout;       // milliseconds; 0: none
 extern int crash_limit;         // crashes of a lane in a row; 0: no limit
 extern bool hold_scheduled;
-extern int restore_mark;       // supervisor/restore_mark.hpp; 0: the server was not restored
+extern bool pause_restored;
 extern int max_in_flight;      // messages
 extern int max_in_flight_size; // kilobytes
 extern int max_claims;         // events

@@ -18,7 +18,7 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
                CASE WHEN log_id <> (SELECT log_id FROM outbox.installation)
                     THEN 'came with a dump or a copied database: outbox.resume_destination() lets it relay'
                     WHEN s.paused THEN concat_ws(': ', 'by ' || paused_by, s.pause_reason)
-                    WHEN restored THEN 'restored from a physical backup: resume it only if this server replaces the original'
+                    WHEN restored THEN 'restored or copied with its server: call outbox.resume_restored() if that replaces the original'
                     WHEN lanes <> wanted THEN format('changing from %s to %s lanes', lanes, wanted) END AS detail,
                s.options ? 'consumer' AS has_consumer, unused AND outbox.is_dormant(relay_id) AS is_dormant
           FROM outbox.relay JOIN outbox.destination_state AS s ON kind = 'relay' AND id = relay_id,

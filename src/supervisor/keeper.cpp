@@ -23,6 +23,7 @@
 #include "worker/turns.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/store/restore_pause.hpp"
+#include "worker/restore_mark.hpp"
 #include "worker/server_log.hpp"
 #include "worker/worker.hpp"
 #include "supervisor/stored_names.hpp"
@@ -169,6 +170,7 @@ void Keeper::learn()
         replaced_ = gone_ && OidIsValid(extension);
         if (gone_)
             return;
+        worker::remember_data_directory();
         own_the_log();
         store_restore_pause();
         if (pg::settings::amqp_url_was_given())

@@ -18,13 +18,15 @@
 //   a keeper ends on an error            it is started again after a second, doubling up to a minute
 //   out of worker slots                  it yields like any other worker, and comes back when it has work
 //   the holder of a database is gone     the hold ends with it
-//   standby                              the launcher starts when recovery has finished: promotion starts all
+//   standby                              the launcher starts when recovery has finished, and then all, after
+//                                        former_primary.hpp has judged the promotion
 //   pg_upgrade                           the launcher is not registered
 #include "supervisor/launcher.hpp"
 
 #include "pg/compat.hpp"
 #include "pg/guard.hpp"
 #include "pg/settings.hpp"
+#include "supervisor/former_primary.hpp"
 #include "supervisor/worker_starter.hpp"
 #include "worker/crash_mark.hpp"
 #include "worker/registry.hpp"
@@ -232,6 +234,7 @@ void outbox_launcher_main(Datum)
         before_shmem_exit(relay::forget_launcher, 0);
         relay::set_launcher(pg::compat::my_proc_number());
         pg::call([] { relay::watch_for_crash(relay::launcher_counts_crash()); });
+        supervisor::judge_promotion();
         relay::Launcher().run();
     });
     // Stopped by request: exit code 1, so that the postmaster starts it again unless it is going down itself.

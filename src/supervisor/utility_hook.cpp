@@ -224,7 +224,6 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     if (restores)
         pg::require_current_catalog();
     const bool updates = updates_extension(statement) && pg::is_update_pending();
-    const bool creates = restores && !OidIsValid(pg::extension_oid());
     const bool takes_name = supervisor::may_take_name(statement) && !pg::is_update_pending();
     const List *names = takes_name ? pg::entry([&] { return supervisor::names_at_risk(statement); }) : NIL;
 
@@ -246,7 +245,7 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
         worker::set_alarm_after_commit_prepared();
     }
     if (restores)
-        pg::entry([&] { note_restore(creates); });
+        pg::entry(note_restore);
     if (updates && !pg::is_update_pending())
         pg::entry(note_update);
     if (takes_name)

@@ -15,6 +15,7 @@ OUTBOX_SQL_FUNCTION(outbox_workers)
 OUTBOX_SQL_FUNCTION(outbox_lanes_without_transform)
 OUTBOX_SQL_FUNCTION(outbox_sender_failures)
 OUTBOX_SQL_FUNCTION(outbox_wake_workers)
+OUTBOX_SQL_FUNCTION(outbox_announce_change)
 
 namespace outbox::supervisor {
 
@@ -114,5 +115,12 @@ Datum outbox_wake_workers(PG_FUNCTION_ARGS)
 {
     outbox::pg::require_preload();
     outbox::relay::wake_webhooks_and_jobs_at_commit();
+    PG_RETURN_VOID();
+}
+
+Datum outbox_announce_change(PG_FUNCTION_ARGS)
+{
+    outbox::pg::require_preload();
+    outbox::relay::announce_relay_change_at_commit();
     PG_RETURN_VOID();
 }

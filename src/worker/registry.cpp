@@ -268,10 +268,10 @@ bool take_database_scan_request()
     return registry->database_scan_requested.exchange(false);
 }
 
-void announce_relay_change()
+void announce_relay_change(Oid database)
 {
     registry->relay_changes.fetch_add(1);
-    for_each_worker(MyDatabaseId, [](WorkerSlot &entry, int) {
+    for_each_worker(database, [](WorkerSlot &entry, int) {
         request_worker(entry);
         wake_all_clients(entry);
     });

@@ -16,6 +16,7 @@
 #include <vector>
 
 extern "C" {
+#include "miscadmin.h"
 #include "storage/condition_variable.h"
 }
 
@@ -200,8 +201,8 @@ bool take_wakeup();
 void request_database_scan();
 bool take_database_scan_request();
 
-// After a commit that changed relays of this database: its workers read them again.
-void announce_relay_change();
+// After a commit that changed relays of this database: its workers read them again. InvalidOid: of all databases.
+void announce_relay_change(Oid database = MyDatabaseId);
 std::uint32_t relay_changes();
 
 // Asks for the keeper of this database, and wakes the launcher. A keeper on its way out comes back.

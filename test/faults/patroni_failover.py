@@ -102,8 +102,7 @@ def test_six_failovers_lose_nothing_and_delivery_resumes_within_5_seconds(workdi
             switchover(primary, standby)
             delays.append(("switchover after a reinit", round(seconds_until_all_deliver(standby, receiver), 1)))
             primary, standby = cluster.wait_healthy()
-            assert primary.pg.execute("SELECT (SELECT count(*) FROM outbox.paused_by_restore)"
-                                      " FROM outbox.restore_protection") == [(0,)]
+            assert primary.pg.execute("TABLE outbox.restore_pause") == []
         elapsed, pg = time.monotonic() - began, primary.pg
 
         committed = checker.committed_events(pg)

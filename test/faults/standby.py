@@ -63,11 +63,14 @@ def fail_over_with_lag(load):
 
 
 def promote_beside_the_primary(load):
-    """The old primary runs on and reaches the same broker: its lanes hold the leases, so the new one's publish nothing."""
+    """The old primary runs on and reaches the same broker: its lanes hold the leases, so the new one's publish nothing.
+    The new one cannot ask it, as after a partition."""
     standby = add_standby(load, synchronous=False)
     load.writers.pause()
     end = load.pg.value("SELECT pg_current_wal_flush_lsn()::text")
     wait_until(lambda: standby.value("SELECT pg_last_wal_replay_lsn() >= %s::pg_lsn", (end,)), 30, "the standby has all of it")
+    standby.set(primary_conninfo=None)
+    wait_until(lambda: not standby.value("SHOW primary_conninfo"))
     standby.execute("SELECT pg_promote()")
     old, load.pg = load.pg, standby
     load.writers.pg = standby

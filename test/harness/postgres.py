@@ -84,6 +84,14 @@ class Postgres:
         """Lets a server that is not running live in another directory from now on."""
         processes.run(["cp", "-a", str(self.data), str(directory / "data")], timeout=120)
         self.data = directory / "data"
+        (self.data / "outbox_relay.identity").unlink(missing_ok=True)       # it would count as a copy
+
+    def snapshot(self, stopped):
+        """Makes the data directory anew, as a disk snapshot would. That keeps the inodes, so the copy cannot tell by them."""
+        shutil.rmtree(self.data)
+        processes.run(["cp", "-a", str(stopped.data), str(self.data)], timeout=120)
+        (self.data / "outbox_relay.identity").unlink(missing_ok=True)
+        return self
 
     def base_backup(self, primary):
         """Makes the data directory anew, as a standby's of a running server."""
@@ -93,16 +101,15 @@ class Postgres:
 
     def resume_restored(self):
         """The manual's step after a recovery from a physical backup."""
-        self.execute("SELECT outbox.resume_destination(kind, name) FROM outbox.destinations"
-                     " WHERE state = 'paused' AND detail LIKE 'restored%'")
+        self.execute("SELECT outbox.resume_restored()")
         return self
 
-    def upgrade(self, old):
+    def upgrade(self, old, *options):
         """Takes over the databases of a stopped server, of the same version or an older one, by pg_upgrade."""
         self._write_settings()
         processes.run([str(self.bin / "pg_upgrade"), "-U", "postgres", "-b", str(old.bin), "-d", str(old.data),
-                       "-B", str(self.bin), "-D", str(self.data), "-p", str(old.port), "-P", str(self.port), "--no-sync"],
-                      timeout=300, cwd=self.directory)
+                       "-B", str(self.bin), "-D", str(self.data), "-p", str(old.port), "-P", str(self.port), "--no-sync",
+                       *options], timeout=300, cwd=self.directory)
         return self
 
     def start_standby(self, primary):

@@ -51,7 +51,7 @@ SELECT functions_are('outbox', ARRAY(SELECT proname FROM pg_proc WHERE obj_descr
     'copy_problems', 'mismatch_problems', 'unreplicated_problems',
     'note_filter_change', 'filter_caveat',
     'event_number', 'record_undelivered', 'undelivered_at', 'is_critical', 'holds_log', 'has_pending_since', 'revive_deliveries', 'discard_deliveries', 'discard_parked',
-    'resting_state', 'warn_if_resting', 'pause_destination', 'resume_destination', 'retry_now', 'skip_event', 'relay_to_drain', 'drain_destination',
+    'resting_state', 'warn_if_resting', 'pause_destination', 'resume_destination', 'resume_restored', 'retry_now', 'skip_event', 'relay_to_drain', 'drain_destination',
     'ascii_json', 'sender_failures', 'receive', 'ack_events', 'schedule', 'unschedule', 'note_scheduled',
     'schedule_problems',
     'distribute_config', 'fetch_shared_config', 'is_citus_coordinator', 'citus_problems', 'node_report', 'shared_config',

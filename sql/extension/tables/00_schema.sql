@@ -24,13 +24,13 @@ COMMENT ON COLUMN outbox.installation.restored IS
 COMMENT ON COLUMN outbox.installation.captures_replicated IS
     'Set by outbox.capture_replicated(). New capture triggers then also fire for replicated changes.';
 COMMENT ON COLUMN outbox.installation.restore_mark IS
-    'The last restore of the server that this database has dealt with. One from before its creation or update counts too.';
+    'The last mark of a copied server that this database has dealt with. One from before its creation counts too.';
 
 CREATE TABLE outbox.restore_protection (
     since timestamptz PRIMARY KEY DEFAULT clock_timestamp()
 );
 COMMENT ON TABLE outbox.restore_protection IS
-    'Has a row if this database is paused after a restore from a physical backup. The setting outbox_relay.pause_restored changes it.';
+    'Internal. Nothing reads this table, but a dump can have a row for it.';
 
 CREATE TABLE outbox.restore_pause (
     id        bigint      PRIMARY KEY,
@@ -38,6 +38,3 @@ CREATE TABLE outbox.restore_pause (
     ended_at  timestamptz
 );
 COMMENT ON TABLE outbox.restore_pause IS 'Internal. The stored part of outbox.paused_by_restore.';
-
--- The restore of a dump removes this row, and brings its own if it has one.
-INSERT INTO outbox.restore_protection DEFAULT VALUES;

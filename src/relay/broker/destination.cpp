@@ -13,6 +13,7 @@
 #include "relay/message/transform.hpp"
 #include "transport/amqp/lost_leases.hpp"
 #include "transport/remote/remote_publisher.hpp"
+#include "worker/notes.hpp"
 #include "worker/worker.hpp"
 
 namespace outbox::relay {
@@ -21,6 +22,9 @@ namespace {
 
 using namespace std::chrono_literals;
 using transport::Clock;
+
+// A note, because a waiting lane may take turns.
+constexpr const char *rival_seen = "first saw the lease held";
 
 class BrokerDestination final : public Destination {
   public:
@@ -92,6 +96,7 @@ std::unique_ptr<transport::Publisher> BrokerDestination::connect(const Warn &war
     auto connection =
         std::make_unique<AmqpConnection>(std::exchange(prepared_, {}), hosts_.endpoint(), limits_, suspects_);
     lease_backoff_.reset();
+    worker::notes::remove(rival_seen);
     lost_leases_.rest();
     if (connection->lacks_lease())
         warn(AmqpConnection::without_lease,
@@ -137,6 +142,9 @@ Retry BrokerDestination::failed(const std::exception &error, LeaseAge lease_age)
         retry.hint = raised->hint();
     else if (const auto *failed = dynamic_cast<const transport::remote::SenderError *>(&error))
         retry = {.problem = error.what(), .hint = failed->hint(), .sender_failed = true};
+    // After any other failure, the holder could be a connection of our own.
+    if (!retry.awaits_lease || retry.expected)
+        worker::notes::remove(rival_seen);
     // A host's replies may be what has ended the sender, so that also moves on, but only after the backoff.
     if (is_host_failure && hosts_.next() && !retry.sender_failed)
         retry.delay = 0ms;
@@ -165,6 +173,9 @@ Retry BrokerDestination::await_lease(const transport::LeaseHeld &held, LeaseAge 
     } else {
         retry.problem += ": another server, or a copy of this one, publishes for this relay";
         retry.hint = "Stop the server that should not publish, or give it a separate virtual host.";
+        const Clock::time_point since = worker::notes::find_time(rival_seen).value_or(Clock::now());
+        worker::notes::add_time(rival_seen, since);
+        retry.has_rival = Clock::now() - since > patience + 10s;
     }
     return retry;
 }

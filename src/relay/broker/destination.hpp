@@ -18,6 +18,8 @@ struct Retry {
     std::string hint{};
     std::optional<std::chrono::milliseconds> delay{}; // nullopt: the lane's backoff
     bool awaits_lease = false;
+    // The lease has been held by another connection for longer than the broker keeps a dead one.
+    bool has_rival = false;
     bool lacks_transform = false;
     bool sender_failed = false;
     bool expected = false; // not worth a warning

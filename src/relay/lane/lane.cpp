@@ -12,6 +12,7 @@
 #include "relay/lane/session.hpp"
 #include "relay/lane/shared_target.hpp"
 #include "worker/commit_wakeup.hpp"
+#include "worker/restore_mark.hpp"
 #include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
@@ -98,6 +99,8 @@ SessionEnd Lane::connect_and_relay()
         return destination.connect(
             [&](const auto &message, const auto &hint) { context_.display.error(message, hint); });
     }();
+    if (publisher->status().holds_lease)
+        worker::note_own_lease();
     if (std::exchange(connected_before_, true))
         ++context_.display.counts().reconnects;
     const Judgement judgement(*this);
@@ -179,6 +182,8 @@ void Lane::back_off(const Retry &retry)
 {
     if (!retry.expected)
         context_.display.error(retry.problem, retry.hint);
+    if (retry.has_rival)
+        worker::note_rival_for_lease();
     if (retry.sender_failed) // after the error, so that outbox.problems() takes it for the cause of the backoff
         context_.display.count_sender_failure(retry.problem);
     if (retry.delay == 0ms) {

@@ -41,15 +41,12 @@ void pause_if_subscribed()
 
 } // namespace
 
-void note_restore(bool has_created_extension)
+void note_restore()
 {
     if (!has_guard())
         return;
     log::as_owner([&] {
         pg::query("UPDATE outbox.installation SET restored = true");
-        // The dump has its own choice. An old dump without that table counts as not having opted in.
-        if (has_created_extension)
-            pg::query("DELETE FROM outbox.restore_protection");
         pause_if_subscribed();
     });
 }

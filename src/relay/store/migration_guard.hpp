@@ -8,7 +8,7 @@
 namespace outbox::relay {
 
 // After a dump's CREATE EXTENSION.
-void note_restore(bool has_created_extension);
+void note_restore();
 // Before a subscription is created or changed.
 void note_subscription();
 // After ALTER EXTENSION UPDATE, for the subscriptions that were created while it was pending.

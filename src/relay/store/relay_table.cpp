@@ -49,9 +49,9 @@ std::vector<Relay> read_supervised(SupervisedQuery &select, const pg::Arguments 
         if (paused_at)
             relay.pause = Pause{.by = paused_by, .since = *paused_at, .reason = reason};
         else if (is_restored && at_home)
-            relay.pause = Pause{.by = "a restore from a physical backup",
-                                .since = "its first start",
-                                .reason = "resume it only if this server replaces the original"};
+            relay.pause = Pause{.by = "the extension",
+                                .since = "the server was restored or copied",
+                                .reason = "call outbox.resume_restored() if it replaces the original"};
         if (start && start_id)
             relay.start.open = log::OpenWindow{log::Snapshot::parse(*start), {*start_id}};
         else if (start)

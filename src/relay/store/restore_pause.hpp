@@ -1,4 +1,4 @@
-// The pause of a database that was restored from a physical backup. sql/extension/28_restores.sql has its rules.
+// The pause of a database whose server is a copy. sql/extension/28_restores.sql has its rules.
 //
 // C++ regime, inside a transaction.
 #pragma once
@@ -14,7 +14,7 @@ inline constexpr std::int64_t id_of_archive = -1;
 bool is_paused_by_restore(std::int64_t id);
 void end_restore_pause(std::int64_t id);
 
-// For the keeper: stores the pause, and what outbox_relay.pause_restored says.
+// For the keeper.
 void store_restore_pause();
 
 } // namespace outbox::relay

@@ -161,6 +161,7 @@ class LibpqConnection final : public SqlConnection {
     void start();
     void time_current_address();
     std::string option(const char *name) const;
+    bool is_replication() const { return option("replication") == "true"; }
     void require(bool succeeded) const;
     void consume_input();
 
@@ -254,7 +255,8 @@ SqlConnection::Wants LibpqConnection::connect()
         return status == PGRES_POLLING_READING ? Wants::reading : Wants::writing;
     }
     earlier_failures_.clear();
-    require(PQsetnonblocking(connection_.get(), 1) == 0 && PQenterPipelineMode(connection_.get()) != 0);
+    require(PQsetnonblocking(connection_.get(), 1) == 0 &&
+            (is_replication() || PQenterPipelineMode(connection_.get()) != 0));
     return Wants::nothing;
 }
 
@@ -263,6 +265,9 @@ void LibpqConnection::send(std::vector<Statement> statements)
     statements_ = std::move(statements);
     finished_ = 0;
     error_ = nullptr;
+    if (PQpipelineStatus(connection_.get()) == PQ_PIPELINE_OFF)
+        return require(PQsendQuery(connection_.get(), statements_.at(0).text.c_str()) != 0 &&
+                       PQsetSingleRowMode(connection_.get()) != 0);
     for (const Statement &statement : statements_) {
         std::vector<const char *> values(statement.arguments.size());
         std::ranges::transform(statement.arguments, values.begin(), &std::string::c_str);
@@ -292,6 +297,10 @@ SqlConnection::Wants LibpqConnection::receive()
     consume_input();
     while (PQisBusy(connection_.get()) == 0) {
         const std::unique_ptr<PGresult, Deleter<PQclear>> result(PQgetResult(connection_.get()));
+        if (!result && PQpipelineStatus(connection_.get()) == PQ_PIPELINE_OFF) {
+            require(!error_);
+            return Wants::nothing;
+        }
         if (!result) {
             require(++finished_ <= statements_.size());
             (void)PQsetSingleRowMode(connection_.get()); // fails if no statement is left to run

@@ -49,7 +49,8 @@ class SqlConnection {
     // Gives that address up and starts with the next one, if there is one. The socket is then to be writable.
     virtual void skip_address() = 0;
     virtual bool used_password() const = 0;
-    // Sends the statements in one round trip. Those after a failed one are not run.
+    // Sends the statements in one round trip. Those after a failed one are not run. With the parameter
+    // replication=true, it takes only one statement, without arguments.
     virtual void send(std::vector<Statement> statements) = 0;
     // Continues them, and passes on the rows that have arrived.
     virtual Wants receive() = 0;

@@ -15,9 +15,7 @@ def copy(stage, make_server):
     def make():
         stage.wait_settled()
         stage.pg.stop()
-        server = make_server(outbox_relay__amqp_url=stage.broker.url())
-        server.remove()
-        server.create(stage.pg)
+        server = make_server(outbox_relay__amqp_url=stage.broker.url()).snapshot(stage.pg)
         stage.pg.start()
         stage.write(1)
         stage.wait_settled()
@@ -88,8 +86,6 @@ def test_whoever_holds_the_lease_under_another_name_keeps_the_lane_out(stage):
 
 
 def test_two_databases_on_one_vhost_do_not_disturb_each_other(stage):
-    stage.pg.execute("CREATE DATABASE second")
-    stage.pg.execute("CREATE EXTENSION outbox_relay", dbname="second")
     stage.write(20)
     stage.pg.execute("SELECT outbox.emit('second.made', '{}') FROM generate_series(1, 20)", dbname="second")
     stage.wait_settled()

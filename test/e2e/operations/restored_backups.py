@@ -1,4 +1,4 @@
-"""A server that is restored from a physical backup starts paused, and no other start does. patroni_failover.py has failovers."""
+"""A server that is restored from a physical backup starts paused. server_copies.py has the other copies, and failovers."""
 
 import re
 import socket
@@ -10,41 +10,16 @@ import pytest
 from harness import handlers, processes, releases, sources
 from harness.pages import blocks, problem_sections, section
 from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
+from harness.server_copies import LOOPBACK, backup_of, delivers
 from harness.waiting import wait_until
 
-LOOPBACK = {"outbox_relay__webhook_allowed_networks": "127.0.0.1"}
-(_, RESUME), _ = blocks(section("how-to/operations.md", "### Physical backups and point-in-time recovery"))
-STORED = "SELECT 1 FROM outbox.restore_pause WHERE ended_at IS NULL AND id > 1"
+((_, RESUME),) = blocks(section("how-to/operations.md", "### Recover production"))
 
 
 @pytest.fixture
 def pg(brokerless, receiver):
     create_webhook(brokerless, receiver, "w")
     return brokerless
-
-
-def backup_of(pg, make_server, as_standby=False, **settings):
-    copy = make_server(**LOOPBACK, **settings)
-    copy.base_backup(pg)
-    if not as_standby:
-        (copy.data / "standby.signal").unlink()
-    return copy
-
-
-def delivers(pg, receiver, dbname="postgres"):
-    """Whether a new event reaches the webhook. Otherwise health must say why it does not."""
-    def outcome():
-        if any(event_id in request.headers["webhook-id"] for request in receiver.requests):
-            return "delivered"
-        return pg.execute(STORED, dbname=dbname) and time.monotonic() - began > 1 and "paused"
-
-    wait_until(lambda: not pg.value("SELECT pg_is_in_recovery()"))
-    (event_id,), = pg.execute("SELECT outbox.emit('t', '{}')::text", dbname=dbname)
-    began = time.monotonic()
-    if wait_until(outcome) == "delivered":
-        return True
-    assert pg.execute("SELECT 1 FROM outbox.problems() WHERE problem = 'restored from a backup'", dbname=dbname)
-    return False
 
 
 @pytest.mark.core
@@ -86,8 +61,8 @@ def test_a_restored_server_connects_to_nothing_and_then_delivers_what_waited(sta
         time.sleep(2)
         assert (connections(), receiver.requests, handlers.calls(copy)) == (0, [], 0)
         assert copy.value("SELECT count(*) FROM outbox.scheduled") == 1 and copy.value("SELECT outbox.archive_is_paused()")
-        severity = "SELECT severity FROM outbox.problems(%s) WHERE problem = 'restored from a backup'"
-        assert [copy.value(severity, (delay,)) for delay in ("1 hour", "1 second")] == ["degraded", "failing"]
+        severity = "SELECT severity FROM outbox.problems() WHERE problem = 'restored from a backup'"
+        assert copy.value(severity) == "failing"
 
         assert RESUME in problem_sections()["restored from a backup"]
         copy.execute("SELECT outbox.resume_destination('relay', 'app')")
@@ -96,7 +71,7 @@ def test_a_restored_server_connects_to_nothing_and_then_delivers_what_waited(sta
         assert first_arrivals(receiver.wait(15, "/w")) == in_order(3, 5)
         wait_until(lambda: handlers.calls(copy) == 16 and not copy.execute("TABLE outbox.scheduled") and connections())
         assert copy.execute("SELECT name FROM outbox.destinations WHERE state = 'paused'") == [("unpaid",)]
-        assert not copy.value("SELECT outbox.archive_is_paused()") and not copy.execute(severity, ("0",))
+        assert not copy.value("SELECT outbox.archive_is_paused()") and not copy.execute(severity)
 
 
 def test_each_restore_pauses_once_and_a_standby_never(pg, make_server, receiver):
@@ -110,7 +85,9 @@ def test_each_restore_pauses_once_and_a_standby_never(pg, make_server, receiver)
     assert not delivers(backup_of(copy, make_server).start(), receiver)
     standby = backup_of(copy, make_server, as_standby=True)
     processes.run([str(standby.bin / "postgres"), "-D", str(standby.data), "-C", "port"], check=False)
-    standby.start_standby(copy).execute("SELECT pg_promote()")
+    standby.start_standby(copy)
+    copy.stop()
+    standby.execute("SELECT pg_promote()")
     assert delivers(standby, receiver) and delivers(standby.restart("immediate"), receiver)
 
 
@@ -148,7 +125,9 @@ def test_single_user_mode_hides_no_restore_and_a_leftover_signal_file_invents_no
     assert not delivers(copy.start(), receiver)
     standby = backup_of(pg, make_server, as_standby=True, restore_command="false")
     (standby.data / "recovery.signal").touch()
-    standby.start_standby(pg).execute("SELECT pg_promote()")
+    standby.start_standby(pg)
+    pg.stop()
+    standby.execute("SELECT pg_promote()")
     assert delivers(standby.restart(), receiver) and delivers(standby.restart(), receiver)
 
 
@@ -169,40 +148,38 @@ def test_a_crash_before_the_first_keeper_and_a_lack_of_worker_slots_change_nothi
     assert receiver.requests == []
 
 
-def test_an_updated_database_is_paused_only_after_it_has_opted_in(make_server, receiver):
+def test_the_backup_of_an_updated_database_is_paused_unless_the_setting_is_off(make_server, receiver):
     pg = make_server(**LOOPBACK).start()
-    releases.update(releases.install_catalog(pg, "1.5"))
+    releases.install_catalog(pg, "1.5")
+    rehearsal = backup_of(pg, make_server).start()
+    releases.update(rehearsal)
+    assert rehearsal.execute("TABLE outbox.paused_by_restore")
+    releases.update(pg)
     create_webhook(pg, receiver, "w")
-    copy = backup_of(pg, make_server, outbox_relay__pause_restored="on").start()
-    assert delivers(copy, receiver) and delivers(copy.restart(), receiver)
-    assert not delivers(backup_of(copy, make_server).start(), receiver)
-    copy.set(outbox_relay__pause_restored="off")
-    wait_until(lambda: not copy.execute("TABLE outbox.restore_protection"))
-    assert delivers(backup_of(copy, make_server).start(), receiver)
+    assert not delivers(backup_of(pg, make_server).start(), receiver)
+    copy = backup_of(pg, make_server, outbox_relay__pause_restored="off").start()
+    assert delivers(copy, receiver)
+    copy.set(outbox_relay__pause_restored=None)
+    assert delivers(copy.restart(), receiver)
 
 
-@pytest.mark.parametrize("version, is_protected", [("1.5", False), ("1.6", True)])
-def test_a_full_dump_keeps_the_choice(make_server, version, is_protected):
-    pg = make_server().start()
-    releases.install_catalog(pg, version)
-    pg.execute("CREATE DATABASE copy")
-    pg.run_client("pg_dump", "-Fc", "-f", pg.directory / "dump")
-    pg.run_client("pg_restore", "--exit-on-error", "-d", "copy", pg.directory / "dump")
-    assert len(pg.execute("TABLE outbox.restore_protection", dbname="copy")) == is_protected
-    if is_protected:        # a script of pg_dump that finds the extension installed
-        releases.update(pg)
-        pg.execute("SET check_function_bodies = off; SET row_security = off; SET search_path = '';"
-                   " CREATE EXTENSION IF NOT EXISTS outbox_relay")
-        assert pg.execute("TABLE outbox.restore_protection")
+def test_the_backup_of_a_database_from_a_schema_dump_is_paused(pg, make_server, receiver):
+    pg.execute("CREATE DATABASE loaded")
+    pg.run_client("pg_dump", "--schema-only", "-f", pg.directory / "dump")
+    pg.psql("-f", pg.directory / "dump", dbname="loaded")
+    pg.execute(f"SELECT outbox.create_webhook('w', '{receiver.url}')", dbname="loaded")
+    assert not delivers(backup_of(pg, make_server).start(), receiver, "loaded")
 
 
 @pytest.mark.long
-def test_pg_upgrade_pauses_nothing_and_ends_no_pause(pg, make_server, receiver):
+@pytest.mark.parametrize("mode", [(), ("--link",)], ids=["copy", "link"])
+def test_pg_upgrade_pauses_nothing_and_ends_no_pause(pg, make_server, receiver, mode):
     copy = backup_of(pg, make_server).start()
     assert not delivers(copy, receiver)
+    assert delivers(pg, receiver)
     for server, expected in (copy, False), (pg, True):
         server.stop()
-        assert delivers(make_server(**LOOPBACK).upgrade(server).start(), receiver) == expected
+        assert delivers(make_server(**LOOPBACK).upgrade(server, *mode).start(), receiver) == expected
 
 
 @pytest.mark.long

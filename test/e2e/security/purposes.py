@@ -36,6 +36,7 @@ GUARDED = {
     "create_webhook('other', 'http://127.0.0.1')": {"webhooks", "operator"},
     "rotate_webhook_secret('acme')": {"webhooks", "operator"},
     "resume_destination('webhook', 'acme')": {"webhooks", "operator"},
+    "resume_restored()": {"operator"},
     "drop_webhook('acme')": {"webhooks"},
     "trace_entity('thing', '1')": {"operator"},
     "export_config(true)": set(),

@@ -38,4 +38,5 @@ def test_the_same_event_makes_the_same_request(make_server, receiver):
     old.set(outbox_relay__databases="")
     released = sorted(map(as_sent, receiver.wait(len(WEBHOOKS))))
     releases.update(new.start())
+    new.resume_restored()
     assert sorted(map(as_sent, receiver.wait(2 * len(WEBHOOKS))[len(WEBHOOKS):])) == released
