@@ -59,7 +59,7 @@ def delays(pg: Postgres, broker: Broker) -> list[float]:
     names = [f"tenant_{number}" for number in range(DATABASES)]
     for name in names:
         pg.execute(f"CREATE DATABASE {name}")
-        pg.execute("CREATE EXTENSION outbox_relay", dbname=name)
+        pg.execute("""CREATE EXTENSION outbox_relay; SELECT outbox.alter_relay('default', '{"exchange": "outbox"}')""", dbname=name)
     broker.declare(QUEUE)
     found: dict[str, float] = {}
     with ExitStack() as stack:

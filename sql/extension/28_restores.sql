@@ -64,6 +64,9 @@ BEGIN
               USING DETAIL = 'A dump omits the log, so the events that were pending in the log of the original are not delivered here.',
                     HINT = 'Unless it was drained before the dump, drain it in the original, or send the rows with outbox.backfill().';
     END IF;
+    IF resumed.is_of_dump AND (kind, name) = ('relay', 'default') THEN      -- it goes on as in the original
+        INSERT INTO outbox.exchange_claim SELECT log_id FROM outbox.installation ON CONFLICT DO NOTHING;
+    END IF;
     IF resumed.is_of_dump AND NOT EXISTS (SELECT FROM outbox.destination_state AS d
                                            WHERE restored AND NOT paused AND id <> resumed.id AND d.name <> 'outbox.webhooks'
                                              AND NOT (id = 1 AND outbox.is_dormant(1))) THEN

@@ -30,6 +30,14 @@ COMMENT ON FUNCTION outbox.is_dormant IS
     'Internal. Whether the relay is an unused "default" beside another destination. It then has no worker and holds no events '
     'in the log.';
 
+CREATE OR REPLACE VIEW outbox.default_exchange_users AS
+    SELECT name, paused, name = 'default' AND NOT options ? 'exchange' AS is_unnamed,
+           name = 'default' AND NOT options ? 'exchange' AND log_id NOT IN (TABLE outbox.exchange_claim) AS waits
+      FROM outbox.relay JOIN outbox.installation USING (log_id)
+     WHERE coalesce(options ->> 'exchange' = 'outbox', NOT options ? 'task') AND NOT options ?| '{server, handler, webhooks, consumer}';
+COMMENT ON VIEW outbox.default_exchange_users IS
+    'Internal. The relays to the exchange "outbox" at outbox_relay.amqp_url, and whether each waits for outbox.exchange_claim.';
+
 CREATE OR REPLACE FUNCTION outbox.find_relay(relay text) RETURNS integer
     LANGUAGE c STABLE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_find_relay';

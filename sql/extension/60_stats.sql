@@ -103,11 +103,11 @@ CREATE OR REPLACE FUNCTION outbox.dead_letter_depth(id integer, queue text) RETU
 COMMENT ON FUNCTION outbox.dead_letter_depth IS
     'Internal. The messages that a relay or inbox has recently seen in this dead-letter queue, or 0.';
 
-CREATE OR REPLACE FUNCTION outbox.database_sharing_with(relay_id integer) RETURNS oid
-    LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_database_sharing_with';
-COMMENT ON FUNCTION outbox.database_sharing_with IS
-    'Internal. Another database of this server that publishes to the same place as this relay, or 0.';
+CREATE OR REPLACE FUNCTION outbox.default_exchange_user() RETURNS oid
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_default_exchange_user';
+COMMENT ON FUNCTION outbox.default_exchange_user IS
+    'Internal. Another database of this server that publishes to the exchange "outbox" at outbox_relay.amqp_url, or 0.';
 
 CREATE OR REPLACE FUNCTION outbox.broker_risk(relay_id integer, lane integer) RETURNS text
     LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp

@@ -144,7 +144,9 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
                                min(event_id::text) FILTER (WHERE r.options ? 'consumer' AND last_error LIKE '%(SQLSTATE 08006)')
                           FROM outbox.parked WHERE relay_id = r.relay_id AND state = 'parked') AS p (parked, parked_at, unroutable, ends_client)
     )
-    TABLE of_lanes
+    SELECT * FROM of_lanes
+     WHERE problem IS DISTINCT FROM 'no broker'
+        OR name NOT IN (SELECT name FROM outbox.default_exchange_users WHERE waits AND outbox.default_exchange_user() <> 0)
     UNION ALL
     -- An unroutable event is reported immediately, because no retry helps until an operator acts. So is one whose tries
     -- end the consumer's client.
@@ -182,12 +184,13 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
      WHERE risk <> '' AND may_page
     UNION ALL
     -- Nobody has chosen this exchange, so its consumers probably expect the events of only one database.
-    SELECT 'relay', name, NULL, 'degraded', 'working', 'exchange shared', NULL, oldest, events, true,
-           format('database "%s" also publishes to the exchange "outbox", and consumers get the events of both', datname)
-      FROM relays JOIN pg_database AS d ON d.oid = outbox.database_sharing_with(relay_id)
-     WHERE name = 'default' AND NOT options ?| '{exchange, task}'
-       AND NOT EXISTS (SELECT FROM pg_foreign_server, pg_options_to_table(srvoptions)
-                        WHERE srvname = options ->> 'server' AND option_name = 'protocol' AND option_value !~* 'amqp')
+    SELECT 'relay', name, NULL, CASE WHEN waits AND may_page AND events > 0 THEN 'failing' ELSE 'degraded' END,
+           CASE WHEN waits THEN 'stalled' ELSE 'working' END, 'exchange shared', NULL, oldest, events, true,
+           format('database "%s" publishes to the exchange "outbox", %s', datname,
+                  CASE WHEN waits THEN 'so this relay waits until outbox.alter_relay() gives it the option "exchange"'
+                       ELSE 'and consumers get the events of both' END)
+      FROM relays JOIN outbox.default_exchange_users USING (name) JOIN pg_database AS d ON d.oid = outbox.default_exchange_user()
+     WHERE is_unnamed
     UNION ALL
     -- The lane has no detail until the broker has answered.
     SELECT 'relay', name, NULL, 'degraded', 'working', 'queue not watched', NULL, oldest, events, true, detail

@@ -39,6 +39,14 @@ DROP FUNCTION outbox.with_repaired_pem;
 
 ALTER TABLE outbox.webhook_change ADD cancelled_job bigint;
 
+-- A relay "default" that has delivered goes on, whichever other database uses its exchange.
+CREATE TABLE outbox.exchange_claim (
+    log_id uuid PRIMARY KEY
+);
+INSERT INTO outbox.exchange_claim
+SELECT log_id FROM outbox.relay WHERE name = 'default' AND NOT unused AND relay_id IN (SELECT relay_id FROM outbox.progress);
+DROP FUNCTION IF EXISTS outbox.database_sharing_with, outbox.restore_problems;
+
 -- Its successor has another name. With the same one, an update would take it for old, and not revoke it from PUBLIC.
 DROP FUNCTION IF EXISTS outbox.node_problems;
 

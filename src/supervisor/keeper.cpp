@@ -14,6 +14,7 @@
 #include "retention/housekeeping.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/lane/lane_keeping.hpp"
+#include "relay/lane/shared_target.hpp"
 #include "relay/store/lanes_change.hpp"
 #include "relay/store/worker_demand.hpp"
 #include "scheduler/release.hpp"
@@ -130,6 +131,7 @@ class Keeper {
     std::vector<Relay> relays_;
     bool log_is_used_ = false;
     bool anything_to_relay_ = false;
+    bool knows_exchange_ = true;
     bool has_jobs_ = false;
     bool is_replica_ = false;
     std::optional<std::uint32_t> roles_published_at_; // relay_changes() at that time
@@ -182,6 +184,7 @@ void Keeper::learn()
                                                         " UNION ALL SELECT FROM outbox.relay WHERE " +
                                                         is_kind(RelayKind::webhooks) + " LIMIT 1")
                                                   .empty();
+        knows_exchange_ = keep_default_exchange(anything_to_relay_);
         has_jobs_ = has_running_jobs();
         is_replica_ = !pg::query("SELECT FROM pg_subscription_rel LIMIT 1").empty();
         relays_ = load_supervised();
@@ -357,6 +360,7 @@ End Keeper::run()
             stop_workers();
             return replaced_ ? End::in_order : End::obsolete;
         }
+        settled &= knows_exchange_;
         consumer::end_stuck_clients();
         for (const Relay &relay : relays_)
             if (attempt([&] { settled &= tend(relay); })) {

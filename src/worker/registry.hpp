@@ -102,6 +102,8 @@ struct WorkerSlot {
     Oid extension = InvalidOid; // the one that its database's slots belong to
     int workers_needed = 0;     // by its database, including itself. 0: it has not found the extension
     RoleSet stored_roles;       // that its database's destinations name
+    // Whether its database publishes to the exchange "outbox" (relay/lane/shared_target.hpp). None: not yet known.
+    std::optional<bool> uses_default_exchange;
 
     // Of a lane.
     char name[NAMEDATALEN] = {}; // its relay's

@@ -54,6 +54,12 @@ CREATE TABLE outbox.dropped_default (
 COMMENT ON TABLE outbox.dropped_default IS
     'Has a row if the relay "default" was dropped. That relay is then not created again automatically.';
 
+CREATE TABLE outbox.exchange_claim (
+    log_id uuid PRIMARY KEY
+);
+COMMENT ON TABLE outbox.exchange_claim IS
+    'Internal. Has this database''s log_id if its relay "default" may publish to the exchange "outbox" without naming it.';
+
 CREATE TABLE outbox.declared_queue (
     relay_id    integer,
     queue       text,

@@ -119,8 +119,10 @@ SessionEnd Lane::run_session()
     }
     context_.display.enter(
         stats::LaneState::unconfigured,
-        "no broker is set: outbox_relay.amqp_url is empty, or was refused (the server's log says why). "
-        "If you need no broker, outbox.drop_relay() discards the pending events");
+        context_.config.awaits_exchange
+            ? "it has no option \"exchange\", and waits while another database uses the exchange \"outbox\""
+            : "no broker is set: outbox_relay.amqp_url is empty, or was refused (the server's log says why). "
+              "If you need no broker, outbox.drop_relay() discards the pending events");
     rest(longest_backoff, Clock::time_point::max());
     return SessionEnd::reconfigured;
 }

@@ -5,6 +5,7 @@
 #include "pg/guard.hpp"
 #include "pg/settings.hpp"
 #include "relay/broker/server_changes.hpp"
+#include "relay/lane/shared_target.hpp"
 #include "relay/store/installation.hpp"
 #include "worker/registry.hpp"
 #include "relay/store/parked_table.hpp"
@@ -68,7 +69,8 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
         config.options = parse_options(load_options(identity.relay_id));
         config.options_hash = options_hash(identity.relay_id);
         config.log = load_log_identity();
-        if (config.options.kind != RelayKind::broker)
+        config.awaits_exchange = identity.relay_name == default_relay && awaits_default_exchange();
+        if (config.options.kind != RelayKind::broker || config.awaits_exchange)
             return;
         config.destination =
             destination.configure(config.options, {config.log.id, pg::utf8(identity.relay_name), identity.lane,

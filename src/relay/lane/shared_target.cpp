@@ -1,6 +1,9 @@
 #include "relay/lane/shared_target.hpp"
 
 #include "pg/extension.hpp"
+#include "pg/settings.hpp"
+#include "pg/typed_query.hpp"
+#include "worker/commit_actions.hpp"
 #include "worker/registry.hpp"
 #include "worker/worker.hpp"
 
@@ -9,7 +12,7 @@ extern "C" {
 #include "utils/lsyscache.h"
 }
 
-OUTBOX_SQL_FUNCTION(outbox_database_sharing_with)
+OUTBOX_SQL_FUNCTION(outbox_default_exchange_user)
 
 namespace outbox::relay {
 
@@ -26,18 +29,46 @@ Oid other_database_with(std::size_t target)
     return other;
 }
 
-Oid database_sharing_with(int relay_id)
+// Under the registry's lock. With nullopt, it finds a keeper that has yet to look, unless that one keeps failing.
+Oid other_database_that(std::optional<bool> uses_default_exchange)
 {
-    const RegistryLock lock;
-    std::size_t target = 0;
-    for_each_slot(WorkerKind::lane, MyDatabaseId, [&](const WorkerSlot &entry, int) {
-        if (entry.enabled && entry.key.id == relay_id && entry.target != 0)
-            target = entry.target;
+    Oid other = InvalidOid;
+    for_each_slot(WorkerKind::keeper, InvalidOid, [&](const WorkerSlot &keeper, int) {
+        if (keeper.key.database != MyDatabaseId && keeper.uses_default_exchange == uses_default_exchange &&
+            (uses_default_exchange.has_value() || keeper.failures == 0))
+            other = keeper.key.database;
     });
-    return other_database_with(target);
+    return other;
 }
 
 } // namespace
+
+bool keep_default_exchange(bool has_events)
+{
+    const auto [is_used, is_wanted] =
+        pg::select<bool, bool>("SELECT bool_or(NOT waits) IS TRUE, bool_or(waits AND NOT paused) IS TRUE"
+                               "  FROM outbox.default_exchange_users")
+            .front();
+    {
+        const bool has_broker = *pg::settings::amqp_url() != '\0';
+        const RegistryLock lock;
+        own_slot().uses_default_exchange = has_broker && is_used;
+        if (!has_broker || !is_wanted || !has_events || OidIsValid(other_database_that(true)))
+            return true;
+        if (OidIsValid(other_database_that(std::nullopt)))
+            return false;
+        own_slot().uses_default_exchange = true;
+    }
+    pg::query("INSERT INTO outbox.exchange_claim SELECT log_id FROM outbox.installation ON CONFLICT DO NOTHING");
+    pg::call([] { announce_relay_change_at_commit(); });
+    return true;
+}
+
+bool awaits_default_exchange()
+{
+    static pg::Query<> select("SELECT FROM outbox.default_exchange_users WHERE waits");
+    return *pg::settings::amqp_url() != '\0' && !select().empty();
+}
 
 void forget_target(const LaneContext &lane)
 {
@@ -75,9 +106,12 @@ void warn_of_shared_target(const LaneContext &lane, const std::string &broker)
 
 } // namespace outbox::relay
 
-Datum outbox_database_sharing_with(PG_FUNCTION_ARGS)
+Datum outbox_default_exchange_user(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     pg::require_preload();
-    PG_RETURN_OID(pg::entry([&] { return relay::database_sharing_with(PG_GETARG_INT32(0)); }));
+    PG_RETURN_OID(pg::entry([] {
+        const relay::RegistryLock lock;
+        return relay::other_database_that(true);
+    }));
 }

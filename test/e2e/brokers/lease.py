@@ -87,6 +87,10 @@ def test_whoever_holds_the_lease_under_another_name_keeps_the_lane_out(stage):
 
 def test_two_databases_on_one_vhost_do_not_disturb_each_other(stage):
     stage.write(20)
+    stage.wait_settled()
+    stage.pg.execute("CREATE DATABASE second")
+    stage.pg.execute("""CREATE EXTENSION outbox_relay; SELECT outbox.alter_relay('default', '{"exchange": "outbox"}')""",
+                     dbname="second")
     stage.pg.execute("SELECT outbox.emit('second.made', '{}') FROM generate_series(1, 20)", dbname="second")
     stage.wait_settled()
     wait_until(lambda: stage.pg.value("SELECT confirmed FROM outbox.stats() WHERE relay = 'default'",

@@ -10,6 +10,7 @@ from harness.consumer import read_queue
 from harness.waiting import wait_until
 
 WORKERS = "SELECT count(*)::int FROM pg_stat_activity WHERE backend_type ~ 'outbox_relay (keeper|lane)' AND datname = %s"
+SHARING = """CREATE EXTENSION outbox_relay; SELECT outbox.alter_relay('default', '{"exchange": "outbox"}')"""
 
 
 def workers(pg, dbname):
@@ -146,7 +147,7 @@ def test_a_worker_gives_way_in_a_deadlock_with_drop_extension(stage):
 def test_two_databases_of_a_server_are_relayed_side_by_side(stage):
     for name in ("one", "two"):
         stage.pg.execute(f"CREATE DATABASE {name}")
-        stage.pg.execute("CREATE EXTENSION outbox_relay", dbname=name)
+        stage.pg.execute(SHARING, dbname=name)
         write_in(stage.pg, name)
     ids = committed_ids(stage.pg, "one") | committed_ids(stage.pg, "two")
     received = [message.event_id for message in read_queue(stage.broker, stage.queue, ids)]
@@ -189,7 +190,7 @@ def test_the_databases_setting_narrows_what_is_relayed_and_a_reload_widens_it(st
     stage.pg.set(outbox_relay__databases="one")
     for name in ("one", "two"):
         stage.pg.execute(f"CREATE DATABASE {name}")
-        stage.pg.execute("CREATE EXTENSION outbox_relay", dbname=name)
+        stage.pg.execute(SHARING, dbname=name)
         write_in(stage.pg, name)
     one, two = committed_ids(stage.pg, "one"), committed_ids(stage.pg, "two")
     assert {message.event_id for message in read_queue(stage.broker, stage.queue, one)} == one

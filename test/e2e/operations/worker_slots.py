@@ -25,7 +25,7 @@ def create_databases(pg, count):
     names = [f"db{number}" for number in range(count)]
     for name in names:
         pg.execute(f"CREATE DATABASE {name}")
-        pg.execute("CREATE EXTENSION outbox_relay", dbname=name)
+        pg.execute("""CREATE EXTENSION outbox_relay; SELECT outbox.alter_relay('default', '{"exchange": "outbox"}')""", dbname=name)
     return names
 
 
@@ -51,8 +51,6 @@ def recall_workers(pg):
 @DEFAULT
 def test_more_databases_than_slots_all_deliver_once_and_are_healthy(stage):
     names = create_databases(stage.pg, 8)
-    for name in names:      # they share it on purpose
-        stage.pg.execute("""SELECT outbox.alter_relay('default', '{"exchange": "outbox"}')""", dbname=name)
     sent = []
     for turn in range(3):
         sent += [str(stage.pg.value("SELECT outbox.emit('t', '{}')", dbname=name)) for name in names]

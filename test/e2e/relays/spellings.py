@@ -45,5 +45,6 @@ def test_two_databases_that_publish_to_one_exchange_get_a_warning(stage):
     stage.write(1)
     stage.wait_settled()
     stage.pg.execute("CREATE DATABASE test_app")
-    stage.pg.execute("CREATE EXTENSION outbox_relay; SELECT outbox.emit('t', '{}')", dbname="test_app")
+    stage.pg.execute("""CREATE EXTENSION outbox_relay; SELECT outbox.create_relay('own'), outbox.emit('t', '{}')""",
+                     dbname="test_app")
     wait_until(lambda: 'databases "test_app" and "postgres" publish to the same exchange' in stage.pg.log_text())

@@ -10,7 +10,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "broker blocks": "Clear the broker's memory or disk alarm, or check the topic's leaders. The relay then continues.",
         "consumers behind": "Fix the consumers of the watched queue, or raise max_depth.",
         "held": "Fix the error, make room in the full queue, or start the synchronous standby. The relay then continues.",
-        "exchange shared": "Give one of the databases another exchange. If both should share it, set the option exchange in each.",
+        "exchange shared": "Give this relay the option exchange. If both databases should share the exchange, name it in each.",
         "no lease": "Wait for three heartbeats. If another server holds the lease, stop that copy of this database.",
         "sender failed": "Nothing is lost. If this lasts, reinstall the extension, and update the client library.",
         "lane fails": "Read the server log. To start the lane again now, pause and resume the relay.",

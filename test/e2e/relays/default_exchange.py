@@ -1,0 +1,85 @@
+"""The relay `default` of a new database does not join another database at the exchange that nobody has named."""
+
+import time
+
+import pytest
+
+from harness import releases
+from harness.waiting import wait_until
+
+EMIT = "SELECT outbox.emit('from.a.test', '{}')"
+SHARED = "SELECT severity, detail FROM outbox.problems() WHERE problem IN ('exchange shared', 'no broker')"
+
+
+def confirmed(pg, dbname):
+    return pg.value("SELECT confirmed FROM outbox.stats() WHERE relay = 'default'", dbname=dbname)
+
+
+def assert_waits(pg, dbname):
+    pg.execute(EMIT, dbname=dbname)
+    wait_until(lambda: pg.value("SELECT state FROM outbox.stats()", dbname=dbname) == "unconfigured")
+    wait_until(lambda: [(severity, 'database "postgres"' in detail) for severity, detail in pg.execute(SHARED, dbname=dbname)]
+               == [("failing", True)])
+    assert confirmed(pg, dbname) == 0
+
+
+@pytest.mark.core
+def test_a_test_database_waits_until_it_names_an_exchange(stage):
+    pg = stage.pg
+    stage.write(1)
+    stage.wait_settled()
+    pg.execute("CREATE DATABASE test_app")
+    pg.execute("CREATE EXTENSION outbox_relay", dbname="test_app")
+    assert_waits(pg, "test_app")
+
+    # Production need not be publishing, nor be the first to start.
+    stage.pause()
+    pg.restart()
+    assert_waits(pg, "test_app")
+    pg.execute("SELECT outbox.resume_destination('relay', 'default')")
+    stage.write(1)
+    stage.wait_settled()
+    assert stage.report().exact() and not pg.execute(SHARED)
+
+    pg.execute("""SELECT outbox.alter_relay('default', '{"exchange": "outbox"}')""", dbname="test_app")
+    wait_until(lambda: confirmed(pg, "test_app") == 2)
+    assert not pg.execute(SHARED, dbname="test_app")
+
+
+def test_a_partial_dump_waits_even_if_production_names_the_exchange_and_goes_on_when_that_has_left(stage):
+    pg = stage.pg
+    pg.execute("""SELECT outbox.alter_relay('default', '{"exchange": "outbox"}')""")
+    stage.write(1)
+    stage.wait_settled()
+    for name, option in ("schema", "--schema-only"), ("data", "--exclude-schema=outbox"):
+        pg.execute(f"CREATE DATABASE {name}")
+        pg.run_client("pg_dump", option, "-f", pg.directory / "dump")
+        pg.psql("-f", pg.directory / "dump", dbname=name)
+        assert_waits(pg, name)
+    time.sleep(1)
+    assert stage.report().exact()
+    pg.execute("DROP DATABASE data WITH (FORCE)")
+    pg.execute("SELECT outbox.drop_relay('default')")
+    wait_until(lambda: confirmed(pg, "schema") == 1)
+
+
+@pytest.mark.long
+def test_each_default_that_has_delivered_goes_on_after_the_update(make_server, broker):
+    broker.declare("shared.all")
+    pg = make_server(outbox_relay__amqp_url=broker.url())
+    current, pg.bin = pg.bin, releases.programs("1.6")
+    pg.start()
+    for name in "postgres", "second", "unused":
+        if name != "postgres":
+            pg.execute(f"CREATE DATABASE {name}")
+        pg.execute("CREATE EXTENSION outbox_relay" + ("" if name == "unused" else f"; {EMIT}"), dbname=name)
+    wait_until(lambda: confirmed(pg, "postgres") == confirmed(pg, "second") == 1)
+    pg.stop()
+    pg.bin = current
+    pg.start()
+    for name in "postgres", "second", "unused":
+        pg.execute(f"ALTER EXTENSION outbox_relay UPDATE; {EMIT}", dbname=name)
+        wait_until(lambda dbname=name: pg.value("SELECT state FROM outbox.stats()", dbname=dbname) != "stopped")
+    wait_until(lambda: all(pg.value("SELECT backlog = 0 FROM outbox.stats()", dbname=name) for name in ("postgres", "second")))
+    assert pg.value(SHARED, dbname="unused") == "failing"
+    broker.delete(queues=["shared.all"], exchanges=["outbox"])
