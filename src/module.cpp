@@ -16,6 +16,7 @@
 #include "pg/guard.hpp"
 #include "pg/roles/function_plans.hpp"
 #include "pg/roles/own_rows.hpp"
+#include "pg/secret_statements.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/claim_board.hpp"
 #include "replica/apply_status.hpp"
@@ -117,6 +118,7 @@ bool find_url_problem(const char *url, const char **problem, const char **hint)
 
 void _PG_init()
 {
+    outbox::pg::install_secret_statement_hook();
     // Loaded later, by LOAD or a first call: too late for shared memory. What needs it raises an error by itself.
     if (!process_shared_preload_libraries_in_progress)
         return;

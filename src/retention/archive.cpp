@@ -6,6 +6,7 @@
 #include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
 #include "pg/option_sql.hpp"
+#include "pg/secret_statements.hpp"
 #include "relay/store/restore_pause.hpp"
 
 OUTBOX_SQL_FUNCTION(outbox_archive_to)
@@ -76,7 +77,7 @@ void set_archive(const std::string &options)
                                 "   AND coalesce(o ->> 'table', o ->> 'command') ~ '[^[:space:]]'",
                                 {options});
     if (rows.empty())
-        throw OptionError("invalid archive: " + options, options_hint);
+        throw OptionError("invalid archive", options_hint); // a command may have a secret
     (void)archive_of(rows.front());
     pg::query("INSERT INTO outbox.archive (options) VALUES ($1::jsonb)", {options});
     log::as_owner([] { pg::query("UPDATE outbox.archive SET log_id = $1::uuid", {own_the_log()}); });
@@ -156,6 +157,7 @@ void record_archive_failure(int slice, const std::string &error)
 Datum outbox_archive_to(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
+    pg::hide_current_statement();
     pg::require_preload();
     pg::entry([&] {
         pg::query("LOCK TABLE outbox.archive IN SHARE ROW EXCLUSIVE MODE"); // one at a time: the last one counts

@@ -8,6 +8,7 @@
 #include "pg/modules.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/query.hpp"
+#include "pg/secret_statements.hpp"
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/api/duplicate_name.hpp"
@@ -274,6 +275,7 @@ using namespace outbox;
 
 Datum outbox_create_webhook(PG_FUNCTION_ARGS)
 {
+    pg::hide_current_statement();
     pg::require_preload();
     pg::require_arguments(fcinfo, {"name", "url", "options"});
     return pg::entry([&] {
@@ -286,6 +288,7 @@ Datum outbox_create_webhook(PG_FUNCTION_ARGS)
 
 Datum outbox_alter_webhook(PG_FUNCTION_ARGS)
 {
+    pg::hide_current_statement();
     return relay::change_options(fcinfo, [](const std::string &name, const std::string &changes) {
         return relay::with_sql_errors([&] { return relay::alter_webhook(name, changes); });
     });

@@ -3,6 +3,7 @@
 #include "pg/encoding.hpp"
 #include "pg/query.hpp"
 #include "pg/option_sql.hpp"
+#include "pg/secret_statements.hpp"
 
 extern "C" {
 #include "access/reloptions.h"
@@ -136,6 +137,7 @@ const Protocol &require_server(const std::string &name)
 Datum outbox_check_server_options(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
+    pg::hide_current_statement();
     List *definitions = untransformRelOptions(PG_GETARG_DATUM(0));
     pg::entry([&] { relay::with_sql_errors([&] { relay::check(PG_GETARG_OID(1), relay::options_of(definitions)); }); });
     PG_RETURN_VOID();
