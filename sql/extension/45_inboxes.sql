@@ -47,3 +47,19 @@ CREATE OR REPLACE FUNCTION outbox.discard_parked(inbox_id integer, ids bigint[])
     SELECT count(*) FROM gone
 $$;
 COMMENT ON FUNCTION outbox.discard_parked IS 'Internal. Deletes these events of an inbox, records that for traces, and returns their number.';
+
+-- The workers decide the same with require_trusted_owner() in src/relay/handler/lookup.cpp.
+CREATE OR REPLACE FUNCTION outbox.roles_needed() RETURNS TABLE (kind text, name text, function text, owner text)
+    LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp AS $$
+    SELECT kind, name, function, owner
+      FROM (SELECT kind, name, coalesce(options ->> 'handler', options ->> 'transform'),
+                   CASE WHEN options ? 'handler' THEN 'jsonb' ELSE 'jsonb, text' END
+              FROM outbox.destination_state
+             WHERE options ->> 'role' = ANY (ARRAY(SELECT rolname::text FROM pg_roles WHERE rolsuper))) AS d (kind, name, function, arguments)
+      JOIN (SELECT format('%s.%I', pronamespace::regnamespace, proname), oidvectortypes(proargtypes), rolname::text
+              FROM pg_proc JOIN pg_roles AS r ON r.oid = proowner
+             WHERE proargtypes[0] = 'jsonb'::regtype AND NOT rolsuper) AS f (function, arguments, owner) USING (function, arguments)
+     WHERE (function, owner) NOT IN (TABLE outbox.trusted_owner)
+$$;
+COMMENT ON FUNCTION outbox.roles_needed IS
+    'Internal. The destinations that wait, because their function would run as a superuser whom no call has chosen for its owner.';

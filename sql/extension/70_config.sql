@@ -33,12 +33,22 @@ CREATE OR REPLACE FUNCTION outbox.config_entries() RETURNS TABLE (section text, 
 $$;
 COMMENT ON FUNCTION outbox.config_entries IS 'Internal. Lists the entries of the configuration, each with its secrets apart.';
 
-CREATE OR REPLACE FUNCTION outbox.export_config(secrets boolean DEFAULT false) RETURNS jsonb
+-- In another database, a role in the document would count as chosen. So an export leaves out one that a destination waits for.
+CREATE OR REPLACE FUNCTION outbox.config_document(secrets boolean, is_export boolean) RETURNS jsonb
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    WITH waiting AS (SELECT CASE kind WHEN 'inbox' THEN 'inboxes' ELSE kind || 's' END, name FROM outbox.roles_needed())
     SELECT '{"relays": {}, "webhooks": {}, "inboxes": {}, "schemas": {}, "archive": null}'
            || coalesce(jsonb_object_agg(section, CASE section WHEN 'archive' THEN entries -> '' ELSE entries END), '{}')
-      FROM (SELECT section, jsonb_object_agg(name, CASE WHEN $1 THEN entry || e.secrets ELSE entry END) AS entries
-              FROM outbox.config_entries() AS e GROUP BY section) AS sections
+      FROM (SELECT section, jsonb_object_agg(name, CASE WHEN $1 THEN shown || e.secrets ELSE shown END) AS entries
+              FROM outbox.config_entries() AS e,
+                   LATERAL (SELECT CASE WHEN is_export AND (section, name) IN (TABLE waiting) THEN entry - 'role' ELSE entry END) AS s (shown)
+             GROUP BY section) AS sections
+$$;
+COMMENT ON FUNCTION outbox.config_document IS 'Internal. Joins the entries of the configuration into one document.';
+
+CREATE OR REPLACE FUNCTION outbox.export_config(secrets boolean DEFAULT false) RETURNS jsonb
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT outbox.config_document(secrets, is_export => true)
 $$;
 COMMENT ON FUNCTION outbox.export_config IS
     'Returns the relays, webhooks, inboxes, registered schemas, archive setting and the pulls that keep rows, as one document for '
@@ -69,8 +79,12 @@ CREATE OR REPLACE FUNCTION outbox.apply_config_entry(section text, name text, ol
 DECLARE
     no_options CONSTANT text[] := CASE section WHEN 'webhooks' THEN '{paused, secret, old_secret, old_secret_until}' ELSE '{paused}' END;
     options CONSTANT jsonb := new - no_options;
+    -- Every export has the role, so repeating it does not choose it.
+    repeated CONSTANT text[] := CASE WHEN (old -> 'role', old -> 'handler', old -> 'transform')
+                                          IS NOT DISTINCT FROM (new -> 'role', new -> 'handler', new -> 'transform') THEN '{role}' ELSE '{}' END;
     -- An option that the entry lacks returns to its default.
-    changes CONSTANT jsonb := (SELECT coalesce(jsonb_object_agg(key, NULL), '{}') FROM jsonb_object_keys(old - no_options) AS key) || options;
+    changes CONSTANT jsonb := ((SELECT coalesce(jsonb_object_agg(key, NULL), '{}') FROM jsonb_object_keys(old - no_options) AS key)
+                               || options) - repeated;
     starts_paused CONSTANT boolean := old IS NULL AND new -> 'paused' NOT IN ('null', 'false', '"false"');
     reason CONSTANT text := nullif(nullif(new -> 'paused', 'true') #>> '{}', '');
     deleted bigint := 0;
@@ -108,6 +122,10 @@ BEGIN
         PERFORM outbox.alter_inbox(name, changes) WHERE options <> old - no_options;
         PERFORM outbox.pause_destination('inbox', name, reason) WHERE starts_paused;
     WHEN 'pulls' THEN
+        IF old ? 'password' AND NOT new ? 'password' AND jsonb_typeof(new -> 'connection') = 'object' THEN
+            RAISE invalid_parameter_value USING MESSAGE = 'the stored "password" would be sent to another host',
+                  HINT = 'Give "password" in the entry, or remove it with null.';
+        END IF;
         PERFORM outbox.apply_pull_entry(name, new, starts_paused, reason);
     WHEN 'webhooks' THEN
         IF new IS NOT NULL AND new ->> 'url' IS NULL THEN
@@ -141,21 +159,25 @@ CREATE OR REPLACE FUNCTION outbox.config_differences(config jsonb, prune boolean
     )
     SELECT section, name, old, new
       FROM given FULL JOIN outbox.config_entries() AS present USING (section, name),
-           -- A handler or transform keeps its role, which would otherwise default to the superuser who calls this.
-           LATERAL (SELECT CASE WHEN section <> 'schemas' AND present.entry ? 'role' AND coalesce(given.entry ->> 'role', '') = ''
-                                     AND coalesce(given.entry ->> 'handler', given.entry ->> 'transform') IS NOT NULL
-                                THEN given.entry || jsonb_build_object('role', present.entry -> 'role')
-                                -- With adopt()'s default spelled out, a missing grant is an error instead of a warning.
-                                WHEN section = 'pulls' THEN '{"keep_for": 172800}' || given.entry
-                                ELSE given.entry END) AS r (wanted),
-           -- Secrets that the entry lacks are kept. An old secret belongs to its successor.
-           LATERAL (SELECT present.entry || present.secrets,
+           -- If the entry lacks one of these, neither side has it. The call then keeps it, or refuses a change that it does not suit.
+           array_remove(ARRAY[CASE WHEN section <> 'schemas' AND coalesce(given.entry ->> 'role', '') = ''
+                                        AND coalesce(given.entry ->> 'handler', given.entry ->> 'transform') IS NOT NULL THEN 'role' END,
+                              CASE WHEN section = 'webhooks' AND NOT given.entry ? 'headers' THEN 'headers' END,
+                              CASE WHEN section = 'webhooks' AND NOT given.entry ? 'auth' THEN 'auth' END], NULL) AS kept,
+           -- With adopt()'s default spelled out, a missing grant is an error instead of a warning.
+           LATERAL (SELECT CASE section WHEN 'pulls' THEN '{"keep_for": 172800}' || given.entry ELSE given.entry - kept END,
+                           present.secrets - kept) AS r (wanted, stored),
+           -- Secrets that the entry lacks are kept. An old secret belongs to its successor, and a password to its host.
+           LATERAL (SELECT present.entry - kept || stored,
                            CASE WHEN present.entry IS NULL THEN wanted
                                 WHEN section = 'archive' AND wanted <> '{}' THEN wanted
                                 WHEN section IN ('relays', 'inboxes') THEN wanted - 'start'
-                                WHEN wanted -> 'secret' <> present.secrets -> 'secret'
-                                THEN present.secrets - '{old_secret, old_secret_until}'::text[] || wanted
-                                ELSE present.secrets || wanted END) AS e (old, new)
+                                WHEN section = 'pulls'
+                                     AND EXISTS (SELECT FROM unnest('{host, hostaddr, port}'::text[]) AS key
+                                                  WHERE wanted -> 'connection' ->> key IS DISTINCT FROM present.entry -> 'connection' ->> key)
+                                THEN stored - 'password' || wanted
+                                WHEN wanted -> 'secret' <> stored -> 'secret' THEN stored - '{old_secret, old_secret_until}'::text[] || wanted
+                                ELSE stored || wanted END) AS e (old, new)
      WHERE (given.entry IS NOT NULL OR prune AND config ? section)
        AND CASE section WHEN 'schemas' THEN old IS DISTINCT FROM new ELSE old - 'paused' IS DISTINCT FROM new - 'paused' END
      ORDER BY new IS NULL, array_position('{schemas, relays, webhooks, inboxes, archive, pulls}', section), name
@@ -218,7 +240,7 @@ BEGIN
         RAISE program_limit_exceeded USING MESSAGE = format('the configuration has more than %s entries', max_entries), HINT = 'Apply it in parts.';
     END IF;
     LOCK outbox.installation IN SHARE UPDATE EXCLUSIVE MODE; -- one call at a time
-    before := '{"pulls": {}}' || outbox.export_config(true);
+    before := '{"pulls": {}}' || outbox.config_document(secrets => true, is_export => false);
 
     -- A dry run makes the same changes, and rolls them back.
     BEGIN

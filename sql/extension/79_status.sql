@@ -368,6 +368,16 @@ CREATE OR REPLACE FUNCTION outbox.pull_status(max_delay interval) RETURNS SETOF 
 $$;
 COMMENT ON FUNCTION outbox.pull_status IS 'Internal. The part of outbox.destination_status() that concerns adopted foreign tables.';
 
+-- No retry helps, so this pages immediately, also for a tenant's webhook.
+CREATE OR REPLACE FUNCTION outbox.role_status() RETURNS SETOF outbox.status
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT kind, name, NULL::smallint, 'failing', 'stalled', 'role needed', NULL::timestamptz, NULL::timestamptz, NULL::bigint, true,
+           format('%s would run as a superuser, but role "%s" can replace it: call outbox.alter_%s(%L, %L)',
+                  function, owner, kind, name, jsonb_build_object('role', owner))
+      FROM outbox.roles_needed()
+$$;
+COMMENT ON FUNCTION outbox.role_status IS 'Internal. The part of outbox.destination_status() that concerns the roles of handlers and transforms.';
+
 -- However many tenants' endpoints are down, the operator's own trouble comes before them.
 CREATE OR REPLACE FUNCTION outbox.destination_status(max_delay interval DEFAULT '5 minutes', of_kind text DEFAULT NULL)
     RETURNS SETOF outbox.status
@@ -375,7 +385,8 @@ CREATE OR REPLACE FUNCTION outbox.destination_status(max_delay interval DEFAULT 
     SELECT * FROM (SELECT * FROM outbox.relay_status(max_delay) WHERE coalesce(of_kind = 'relay', true)
                    UNION ALL SELECT * FROM outbox.inbox_status(max_delay) WHERE coalesce(of_kind = 'inbox', true)
                    UNION ALL SELECT * FROM outbox.webhook_status(max_delay) WHERE coalesce(of_kind = 'webhook', true)
-                   UNION ALL SELECT * FROM outbox.pull_status(max_delay) WHERE coalesce(of_kind = 'pull', true)) AS s
+                   UNION ALL SELECT * FROM outbox.pull_status(max_delay) WHERE coalesce(of_kind = 'pull', true)
+                   UNION ALL SELECT * FROM outbox.role_status() WHERE coalesce(of_kind = kind, true)) AS s
      ORDER BY array_position('{failing, degraded, ok}', severity), is_critical AND condition NOT IN ('paused', 'working') DESC,
               array_position('{losing, stalled, late, retrying, paused, working}', condition), backlog DESC NULLS LAST,
               kind, name, lane, problem DESC

@@ -93,13 +93,13 @@ CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS S
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     -- There can be thousands, so each problem has one row, which names the worst.
     SELECT severity, problem, NULL, NULL::smallint,
-           concat(format('%s of the webhooks in outbox.webhooks, such as "%s"', webhooks, name),
+           concat(format('%s of the webhooks in outbox.webhooks, such as "%s"', webhooks, name), ': ' || detail,
                   (SELECT format(': every DELETE for "%s" has got status 404', key)
                      FROM outbox.webhook AS w JOIN outbox.webhook_state USING (webhook_id), jsonb_each(delete_routes)
                     WHERE w.name = worst.name AND problem = 'webhook deletes nothing' ORDER BY value DESC LIMIT 1),
                   (SELECT ': ' || last_error FROM outbox.webhooks AS w
                     WHERE w.name = worst.name AND (last_error_at >= oldest_pending OR problem = 'webhook failures')))
-      FROM (SELECT DISTINCT ON (problem) severity, problem, name, oldest_pending, count(*) OVER (PARTITION BY problem) AS webhooks
+      FROM (SELECT DISTINCT ON (problem) severity, problem, name, oldest_pending, detail, count(*) OVER (PARTITION BY problem) AS webhooks
               FROM outbox.destination_status(max_delay, 'webhook') WITH ORDINALITY
              WHERE severity <> 'ok' ORDER BY problem, ordinality) AS worst
 $$;

@@ -54,3 +54,10 @@ CREATE TABLE outbox.rewound_source (
     subid      oid         PRIMARY KEY,
     noticed_at timestamptz NOT NULL DEFAULT now()
 );
+
+-- It starts empty, because nothing says whether a stored role was chosen or was the default.
+CREATE TABLE outbox.trusted_owner (
+    function text,
+    owner    text,
+    PRIMARY KEY (function, owner)
+);

@@ -37,7 +37,7 @@ std::string checked_options(const std::string &options, const std::string &chang
     if (!parsed.shared.server.empty())
         relay::with_sql_errors([&] { relay::require_amqp(relay::require_server(parsed.shared.server), "an inbox"); });
     relay::warn_of_likely_mistakes(changes);
-    return relay::register_handler(json, parsed.shared.handler);
+    return relay::settle_role(options, changes, relay::register_handler(json, parsed.shared.handler));
 }
 
 int lock_inbox(const std::string &name)
@@ -80,7 +80,6 @@ std::string alter_inbox(const std::string &name, const std::string &changes)
     });
     relay::require_role_of(old_options);
     std::string options = checked_options(old_options, changes);
-    relay::warn_of_new_function(old_options, options);
     log::as_owner([&] {
         pg::query("UPDATE outbox.inbox SET options = $2::jsonb WHERE name = $1", {name, options});
         // Any option can be the cure that failed events wait for. This asks for their retry, as outbox.retry_now()

@@ -13,7 +13,8 @@ BEGIN
                               outbox.webhook, outbox.webhook_change, outbox.webhook_state, outbox.webhook_attempt,
                               outbox.webhook_delivery, outbox.schema_history, outbox.pull, outbox.pull_dead,
                               outbox.webhook_deferred, outbox.lost_trigger, outbox.scheduled_event,
-                              outbox.vacated_name, outbox.restore_protection, outbox.declared_queue}'::regclass[] LOOP
+                              outbox.vacated_name, outbox.restore_protection, outbox.declared_queue,
+                              outbox.trusted_owner}'::regclass[] LOOP
         PERFORM pg_catalog.pg_extension_config_dump(target, '');
     END LOOP;
 END

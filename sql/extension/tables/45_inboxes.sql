@@ -56,3 +56,12 @@ COMMENT ON TABLE outbox.inbox_parked IS
 COMMENT ON COLUMN outbox.inbox_parked.event IS 'The envelope. Null if the message could not be decoded: see body and properties.';
 COMMENT ON COLUMN outbox.inbox_parked.next_attempt_at IS 'Null if the event is dead, or waits behind another of its key.';
 COMMENT ON COLUMN outbox.inbox_parked.skipped IS 'outbox.skip_event() has made it dead.';
+
+CREATE TABLE outbox.trusted_owner (
+    function text,
+    owner    text,
+    PRIMARY KEY (function, owner)
+);
+COMMENT ON TABLE outbox.trusted_owner IS
+    'The handlers and transforms that may run as a superuser although this ordinary role owns them. A call adds a row if its '
+    'option "role" names a superuser.';

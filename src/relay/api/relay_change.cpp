@@ -269,7 +269,7 @@ std::string create_relay(const std::string &name, const std::string &options)
     std::string kept = *pg::query("SELECT jsonb_strip_nulls($1::jsonb - 'start')", {options}).front().front();
     const RelayOptions parsed = require_valid_options(kept);
     const int lanes = parsed.lanes;
-    kept = stored_form(kept, parsed);
+    kept = settle_role("{}", options, stored_form(kept, parsed));
     warn_of_likely_mistakes(kept);
     notice_unmatched_types(kept);
     skip_restored_ids();
@@ -299,8 +299,7 @@ std::string alter_relay(const std::string &name, const std::string &changes)
     require_role_of(old_options);
     std::string options = merge_options(old_options, changes);
     const RelayOptions parsed = require_valid_options(options);
-    options = stored_form(options, parsed);
-    warn_of_new_function(old_options, options);
+    options = settle_role(old_options, changes, stored_form(options, parsed));
     warn_of_likely_mistakes(changes);
     notice_unmatched_types(changes);
     log::as_owner([&] { filter_parked(name, std::stoi(relay_id), parsed); });

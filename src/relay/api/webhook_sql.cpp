@@ -193,7 +193,7 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
     check_webhook(name, trimmed_url, kept, auth);
     warn_of_uppercase_uuid(kept);
     notice_unmatched_types(kept);
-    kept = with_plain_retention(kept);
+    kept = settle_role("{}", options, with_plain_retention(kept));
     warn_of_missing_tenant(name, kept);
     warn_of_wrong_copy(name, "{}", kept);
     std::string result;
@@ -220,6 +220,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
     std::string url;
     std::string old_options;
     pg::Value old_auth;
+    bool ends_wait_for_role = false;
     log::as_owner([&] {
         id = pg::select_value<std::int64_t>("SELECT outbox.lock_webhook($1, retry => $2::jsonb ? 'url')",
                                             {name, changes});
@@ -228,6 +229,9 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
               FROM outbox.webhook WHERE webhook_id = $1)sql",
                                                                                                {id, changes})
                                                    .at(0);
+        ends_wait_for_role = pg::select_value<bool>(R"sql(
+            SELECT $2::jsonb ? 'role' AND EXISTS (SELECT FROM outbox.roles_needed() WHERE (kind, name) = ('webhook', $1)))sql",
+                                                    {name, changes});
     });
     require_role_of(old_options);
     std::string options = pg::select_value("SELECT $1::jsonb - '{url, secret, overlap, auth}'::text[]",
@@ -235,8 +239,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
     const pg::Value auth = changed_auth(old_auth, changes);
     check_webhook(name, url, options, auth);
     notice_unmatched_types(changes);
-    options = with_plain_retention(options);
-    warn_of_new_function(old_options, options);
+    options = settle_role(old_options, changes, with_plain_retention(options));
     warn_of_wrong_copy(name, old_options, options);
     if (pg::select_value<bool>(R"sql(
             SELECT ($1::jsonb ->> 'workspace_id', $1::jsonb ->> 'project_id')
@@ -251,7 +254,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
             store_auth(id, auth);
         if (auth != old_auth || changes_way_to_receiver(old_options, options))
             pg::query("SELECT outbox.lock_webhook($1, retry => true)", {name});
-        else if (has_new_secret || may_be_cure(old_options, options))
+        else if (has_new_secret || ends_wait_for_role || may_be_cure(old_options, options))
             pg::change("INSERT INTO outbox.webhook_change (webhook_id, retry, retry_now) VALUES ($1, false, true)",
                        {id});
         if (pg::select_value<bool>("SELECT $1::jsonb ? 'transform' AND NOT $2::jsonb ? 'transform'",

@@ -1,5 +1,6 @@
 #include "relay/handler/lookup.hpp"
 
+#include "log/as_owner.hpp"
 #include "pg/compat.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
@@ -48,23 +49,11 @@ void require_role(const std::string &noun, const std::string &role)
                         ERRCODE_INSUFFICIENT_PRIVILEGE, "Set the option \"role\" to a role that you can SET ROLE to.");
 }
 
-void warn_of_superuser(const std::string &noun, const Handler &handler)
-{
-    if (!pg::call([&] { return superuser_arg(handler.role); }))
-        return;
-    for (const auto &[owner] : pg::select<std::string>(
-             "SELECT rolname FROM pg_roles WHERE NOT rolsuper AND oid = (SELECT proowner FROM pg_proc WHERE oid = $1)",
-             {handler.function}))
-        pg::warn(std::string(noun).append(" " + handler.name + " will run as a superuser, but role \"" + owner +
-                                          "\" can replace it"),
-                 "Add the option \"role\": \"" + owner + "\".");
-}
-
 Function find_function(const Signature &signature, const HandlerOptions &options)
 {
-    static pg::Query<Oid, std::string, bool, bool, Oid, std::optional<bool>> select(R"sql(
+    static pg::Query<Oid, std::string, bool, bool, Oid, std::optional<bool>, std::string, Oid> select(R"sql(
         SELECT p.oid, format('%I.%I', nspname, proname), prokind = 'f', proretset, prorettype,
-               has_function_privilege($2, p.oid, 'EXECUTE') AND has_schema_privilege($2, n.oid, 'USAGE')
+               has_function_privilege($2, p.oid, 'EXECUTE') AND has_schema_privilege($2, n.oid, 'USAGE'), pg_get_userbyid(proowner)::text, proowner
           FROM parse_ident(regexp_replace($1, '\(\s*' || replace($3, ', ', '\s*,\s*') || '\s*\)\s*$', '', 'i')) AS parts
           JOIN pg_proc AS p ON proname = parts[cardinality(parts)]::name AND oidvectortypes(proargtypes) = $3
           JOIN pg_namespace AS n ON n.oid = pronamespace AND nspname NOT LIKE 'pg\_temp%'
@@ -79,26 +68,27 @@ Function find_function(const Signature &signature, const HandlerOptions &options
     if (rows.size() > 1)
         throw pg::Error(subject + " exists in several schemas", ERRCODE_AMBIGUOUS_FUNCTION,
                         "Qualify the name with its schema.");
-    const auto &[function, qualified_name, is_plain, returns_set, result, may_execute] = rows.front();
+    const auto &[function, qualified_name, is_plain, returns_set, result, may_execute, owner_name, owner] =
+        rows.front();
     if (!may_execute.value_or(false))
         throw pg::Error("permission denied for " + subject, ERRCODE_INSUFFICIENT_PRIVILEGE,
                         "Grant role \"" + role_name + "\" EXECUTE on the function and USAGE on its schema.");
-    return {{function, role, qualified_name}, is_plain, returns_set, result};
+    const bool empowers_owner = pg::call([role, id = owner] { return superuser_arg(role) && !superuser_arg(id); });
+    return {{function, role, qualified_name, owner_name, empowers_owner}, is_plain, returns_set, result};
 }
 
 std::string register_function(const std::string &noun, const std::string &json, HandlerOptions options,
                               const std::function<Handler(const HandlerOptions &)> &find)
 {
-    const bool default_role = options.role.empty();
-    if (default_role)
+    if (options.role.empty()) {
         options.role = pg::utf8(pg::call([] { return GetUserNameFromId(GetUserId(), false); }));
+        if (pg::call([] { return superuser(); }))
+            options.role = pg::utf8(find(options).owner);
+    }
     const std::string role = in_database(options.role);
     require_role(noun, role);
-    const Handler handler = find(options);
-    if (default_role)
-        warn_of_superuser(noun, handler);
     return pg::select_value("SELECT $1::jsonb || jsonb_build_object($2, $3, 'role', $4)",
-                            {json, noun, handler.name, role});
+                            {json, noun, find(options).name, role});
 }
 
 } // namespace
@@ -129,6 +119,15 @@ Handler find_transform(const HandlerOptions &options, TransformUse use)
     return found.handler;
 }
 
+void require_trusted_owner(const Handler &handler)
+{
+    static pg::Query<> select("SELECT FROM outbox.trusted_owner WHERE (function, owner) = ($1, $2)");
+    if (handler.empowers_owner && select({handler.name, handler.owner}).empty())
+        throw pg::Error(
+            "function " + handler.name + " would run as a superuser, but role \"" + handler.owner + "\" can replace it",
+            ERRCODE_INSUFFICIENT_PRIVILEGE, "Set the option \"role\" again. outbox.health() shows the call.");
+}
+
 std::string register_handler(const std::string &json, const HandlerOptions &options)
 {
     return register_function(handler_signature.noun, json, options, find_handler);
@@ -140,16 +139,29 @@ std::string register_transform(const std::string &json, const HandlerOptions &op
                              [&](const HandlerOptions &complete) { return find_transform(complete, use); });
 }
 
-void warn_of_new_function(const std::string &old_options, const std::string &options)
+std::string settle_role(const std::string &old_options, const std::string &changes, const std::string &options)
 {
     const Signature &signature = signature_of(options);
-    const std::string noun = signature.noun;
-    for (const auto &[function, role] : pg::select<std::string, std::string>(R"sql(
-            SELECT new ->> $3, new ->> 'role' FROM (SELECT $1::jsonb, $2::jsonb) AS o (old, new)
-             WHERE old -> 'role' = new -> 'role' AND old -> $3 <> new -> $3)sql",
-                                                                             {old_options, options, noun}))
-        warn_of_superuser(noun,
-                          find_function(signature, {.function = pg::utf8(function), .role = pg::utf8(role)}).handler);
+    const auto [function, role, is_chosen, is_new] =
+        pg::select<pg::Value, pg::Value, bool, bool>(R"sql(
+        SELECT new ->> $4, new ->> 'role', coalesce(changes ->> 'role', '') <> '', old -> $4 IS DISTINCT FROM new -> $4
+          FROM (SELECT $1::jsonb, $2::jsonb, $3::jsonb) AS o (old, changes, new))sql",
+                                                     {old_options, changes, options, signature.noun})
+            .at(0);
+    if (!function || !role || !(is_chosen || is_new))
+        return options;
+    const auto find = [&](const HandlerOptions &given) { return find_function(signature, given).handler; };
+    const Handler handler = find({.function = pg::utf8(*function), .role = pg::utf8(*role)});
+    if (!handler.empowers_owner)
+        return options;
+    if (!is_chosen)
+        return register_function(signature.noun, options,
+                                 {.function = pg::utf8(*function), .role = pg::utf8(handler.owner)}, find);
+    log::as_owner([&] {
+        pg::change("INSERT INTO outbox.trusted_owner VALUES ($1, $2) ON CONFLICT DO NOTHING",
+                   {handler.name, handler.owner});
+    });
+    return options;
 }
 
 void require_role_of(const std::string &options)

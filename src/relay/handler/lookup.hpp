@@ -11,6 +11,8 @@ struct Handler {
     Oid function;
     Oid role;
     std::string name; // schema-qualified
+    std::string owner;
+    bool empowers_owner; // the role is a superuser, and the owner, who can replace the function, is none
 };
 
 // Handlers are stored by name, so that they survive dumps and DROP FUNCTION followed by CREATE FUNCTION. Throws
@@ -25,14 +27,18 @@ inline TransformUse transform_use(const RelayOptions &options)
 }
 Handler find_transform(const HandlerOptions &options, TransformUse use);
 
-// Returns the options (JSON) with "handler" or "transform" qualified and "role" filled in. The current user must be
-// able to SET ROLE to that role. Throws pg::Error.
+// Before each use, because the function can get another owner, and an old dump has roles that nobody has chosen. Throws
+// pg::Error if it would empower an owner who is not in outbox.trusted_owner.
+void require_trusted_owner(const Handler &handler);
+
+// Returns the options (JSON) with "handler" or "transform" qualified and "role" filled in. Its default is the current
+// user, or for a superuser the function's owner. The user must be able to SET ROLE to that role. Throws pg::Error.
 std::string register_handler(const std::string &json, const HandlerOptions &options);
 std::string register_transform(const std::string &json, const HandlerOptions &options, TransformUse use);
 
-// A function that replaces another inherits its role, which nobody has chosen for it. So this gives the warning that a
-// new destination gets for a superuser's default role. Both arguments are in their stored form.
-void warn_of_new_function(const std::string &old_options, const std::string &options);
+// Returns the registered `options`, which `changes` has made of `old_options`. Only a call that names the role may
+// empower the function's owner, and that choice is recorded. Without it, a new function runs as its owner instead.
+std::string settle_role(const std::string &old_options, const std::string &changes, const std::string &options);
 
 // Before stored options (JSON) change: a role that changes them can take the events that wait for the handler, or
 // redirect what the transform has read. Throws pg::Error unless the current user can SET ROLE to their role, or that

@@ -31,7 +31,7 @@ std::size_t next_limit(std::size_t limit, std::size_t offered, std::size_t handl
 
 void HandlerRunner::check() const
 {
-    in_transaction("looking up the handler", [&] { find_handler(options_); });
+    in_transaction("looking up the handler", [&] { require_trusted_owner(find_handler(options_)); });
 }
 
 std::optional<HandlerFailure> HandlerRunner::transaction(const std::function<void()> &body)
@@ -68,6 +68,7 @@ std::size_t HandlerRunner::run(std::span<const HandlerCall> calls)
     handled_ = 0;
     if (!calls.empty()) {
         const Handler handler = find_handler(options_);
+        require_trusted_owner(handler);
         const Cancellable cancellable;
         pg::call([&] {
             const pg::Caller worker = enter_sandbox(handler.role, options_.timeout);

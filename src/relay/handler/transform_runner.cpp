@@ -177,6 +177,7 @@ void Run::call_one_function()
     const HandlerOptions &options = *next().transform;
     kind_of_error = TransformFailure::Kind::unusable;
     const Handler transform = find_transform(options, use_);
+    require_trusted_owner(transform);
     const Cancellable cancellable;
     const pg::Caller worker = pg::call([&] { return enter_sandbox(transform.role, options.timeout); });
     pg::call([] { SPI_connect(); });

@@ -179,7 +179,7 @@ def test_a_user_without_a_broker_is_told_about_default(make_server):
     pg.execute("CREATE EXTENSION outbox_relay;" + handlers.SCHEMA)
     pg.execute("SELECT outbox.alter_relay('default', '{}')")
     output = pg.psql("-c", """SELECT outbox.create_relay('a', '{"handler": "app.on_event"}')""")
-    assert "outbox.drop_relay('default')" in output and "will run as a superuser" in output
+    assert "outbox.drop_relay('default')" in output
 
 
 def test_a_lane_outlasts_a_lock_on_the_catalogs_of_foreign_servers(pg):
