@@ -25,7 +25,7 @@ def test_a_failing_endpoint_is_found_by_its_host_corrected_and_gets_the_last_hou
     with closing(Receiver()) as old:
         host = old.url.removeprefix("http://")
         create_webhook(pg, receiver, "other", workspace_id="globex")
-        create_webhook(pg, old, "hook-17", workspace_id=MARKUP, headers={"X-Key": "kept"}, timeout=5000, retry_schedule=[3600])
+        create_webhook(pg, old, "hook-17", workspace_id=MARKUP, headers={"X-Key": "old"}, timeout=5000, retry_schedule=[3600])
         pg.execute(EMIT, (MARKUP, 3))
         old.wait(3)
         old.answer = lambda request: (503, {}, b"we have moved")
@@ -50,8 +50,11 @@ def test_a_failing_endpoint_is_found_by_its_host_corrected_and_gets_the_last_hou
     assert "not valid JSON" in oncall.text("[role=alert]")
     oncall.fill(options="}")
     oncall.click("Save")
+    assert 'stored "headers" would be sent to another host' in oncall.text("[role=alert]")
+    oncall.replace(options='{"retry_schedule": [3600], "log_requests": true, "headers": {"X-Key": "new"}}')
+    oncall.click("Save")
     assert pg.value("SELECT options - 'workspace_id' FROM outbox.webhook WHERE name = 'hook-17'") == {
-        "headers": {"X-Key": "kept"}, "retry_schedule": [3600], "log_requests": True}
+        "headers": {"X-Key": "new"}, "retry_schedule": [3600], "log_requests": True}
     receiver.wait(2, "/new")
     oncall.click("Replay…")
     oncall.click("Replay")

@@ -137,20 +137,6 @@ std::string stored_form(const std::string &json, const RelayOptions &options)
     return options.kind == RelayKind::handler ? register_handler(plain, options.handler) : plain;
 }
 
-// The number is an estimate: a large backlog is sampled, and the lanes deliver until the commit.
-void warn_of_pending_events(const std::string &name, int relay_id)
-{
-    std::int64_t pending = 0;
-    log::as_owner([&] {
-        // The settings of outbox.stats(), for the same reasons.
-        pg::call([] { pg::set_nested({{"jit", "off"}, {"enable_seqscan", "off"}, {"enable_bitmapscan", "off"}}); });
-        for (const stats::LaneReport &lane : stats::report_lanes(relay_id))
-            pending += lane.backlog.events;
-    });
-    if (pending > 0)
-        pg::warn("dropping relay \"" + name + "\" discards about " + std::to_string(pending) + " pending events");
-}
-
 void require_new_name(const std::string &name)
 {
     require_valid_name("relay", name);
@@ -239,9 +225,40 @@ std::string merge_options(const std::string &options, const std::string &changes
     return pg::select_value(R"sql(
         SELECT jsonb_strip_nulls(CASE WHEN old ? 'handler' AND new -> 'handler' = 'null' THEN old - 'role'
                                       WHEN old ? 'transform' AND new -> 'transform' = 'null' THEN old - 'role' - 'transform_timeout'
-                                      ELSE old END || new)
+                                      ELSE old END || new - 'send_untransformed')
           FROM (SELECT $1::jsonb, $2::jsonb) AS given (old, new))sql",
                             {options, changes});
+}
+
+std::int64_t pending_events(int relay_id)
+{
+    std::int64_t pending = 0;
+    log::as_owner([&] {
+        // The settings of outbox.stats(), for the same reasons.
+        pg::call([] { pg::set_nested({{"jit", "off"}, {"enable_seqscan", "off"}, {"enable_bitmapscan", "off"}}); });
+        for (const stats::LaneReport &lane : stats::report_lanes(relay_id))
+            pending += lane.backlog.events;
+    });
+    return pending;
+}
+
+void guard_transform(const std::string &kind, const std::string &old_options, const std::string &changes,
+                     const std::function<bool()> &has_waiting_events)
+{
+    if (!pg::select_value<bool>(R"sql(
+            SELECT ($1::jsonb ? 'transform' AND $2::jsonb -> 'transform' = 'null'
+                    AND ($2::jsonb ->> 'send_untransformed')::boolean IS NOT TRUE) IS TRUE)sql",
+                                {old_options, changes}))
+        return;
+    log::as_owner([&] {
+        if (has_waiting_events())
+            throw pg::Error("cannot remove the transform, because the events that wait for it would be sent whole",
+                            ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                            std::string("Deliver them first, and resend or discard the dead ones. If the receiver may "
+                                        "see them whole, call outbox.alter_")
+                                .append(kind)
+                                .append(R"(() with {"transform": null, "send_untransformed": true}.)"));
+    });
 }
 
 int lock_relay(const std::string &name)
@@ -299,6 +316,10 @@ std::string alter_relay(const std::string &name, const std::string &changes)
     require_role_of(old_options);
     std::string options = merge_options(old_options, changes);
     const RelayOptions parsed = require_valid_options(options);
+    guard_transform("relay", old_options, changes, [&] {
+        return pending_events(std::stoi(relay_id)) > 0 ||
+               !pg::query("SELECT FROM outbox.parked WHERE relay_id = $1::int LIMIT 1", {relay_id}).empty();
+    });
     options = settle_role(old_options, changes, stored_form(options, parsed));
     warn_of_likely_mistakes(changes);
     notice_unmatched_types(changes);
@@ -326,8 +347,9 @@ void drop_relay(const std::string &name)
             ERRCODE_OBJECT_IN_USE,
             "Deliver the parked events with outbox.retry_now(), and the dead ones with outbox.resend(). To delete them "
             "with the relay, use outbox.force_drop_relay(). Either way, its pending events are lost.");
-    if (name != webhook_relay) // outbox.drop_webhook() has warned
-        warn_of_pending_events(name, relay_id);
+    // outbox.drop_webhook() has warned of those of its relay.
+    if (const std::int64_t pending = name == webhook_relay ? 0 : pending_events(relay_id); pending > 0)
+        pg::warn("dropping relay \"" + name + "\" discards about " + std::to_string(pending) + " pending events");
     pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
     log::as_owner(

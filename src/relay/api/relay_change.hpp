@@ -4,6 +4,7 @@
 
 #include "pg/query.hpp"
 
+#include <functional>
 #include <string>
 
 namespace outbox::relay {
@@ -28,6 +29,12 @@ void warn_of_unused_default();
 void require_object(const std::string &options);
 // Applies changes to options, both JSON. Null removes an option, and with a function also the options of that function.
 std::string merge_options(const std::string &options, const std::string &changes);
+// The number of events in the log that the relay has not settled. It is an estimate if there are many.
+std::int64_t pending_events(int relay_id);
+// A transform may be what keeps data from the receiver. So `changes` may remove it only if no event waits for it, or if
+// they say "send_untransformed". `has_waiting_events` runs as the extension's owner.
+void guard_transform(const std::string &kind, const std::string &old_options, const std::string &changes,
+                     const std::function<bool()> &has_waiting_events);
 // find_relay(), with its row locked; that of `default` is written for it.
 int lock_relay(const std::string &name);
 // The same, and its lanes change and send no parked event until the transaction ends.

@@ -110,14 +110,28 @@ bool change_secret(std::int64_t id, const std::string &changes)
     return is_new;
 }
 
-// The transform may be what keeps data from the receiver.
-void warn_of_untransformed_backlog(std::int64_t id)
+// The relay is asked first, because it moves events from the log to the tables.
+bool has_untransformed_events(std::int64_t id)
 {
-    const auto count = pg::select_value<std::int64_t>(
-        "SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = $1 AND awaits_transform", {id});
-    if (count > 0)
-        pg::warn("without the transform, " + std::to_string(count) + " waiting events will be sent as envelopes",
-                 "To prevent that, roll back, and let the backlog drain first.");
+    const auto relays = pg::select<int>("SELECT relay_id FROM outbox.relay WHERE " + is_kind(RelayKind::webhooks));
+    return (!relays.empty() && pending_events(std::get<0>(relays.front())) > 0) || pg::select_value<bool>(R"sql(
+        SELECT EXISTS (SELECT FROM outbox.webhook_delivery WHERE webhook_id = $1 AND awaits_transform)
+            OR EXISTS (SELECT FROM outbox.webhook_deferred WHERE webhook_id = $1))sql",
+                                                                                                          {id});
+}
+
+// Whoever changes the URL need not know the credentials, and must not learn them that way. A change of "auth" replaces
+// all of it, so its "token_url" needs no such check.
+void guard_credentials(const std::string &old_options, const pg::Value &old_auth, const std::string &changes)
+{
+    const auto kept = pg::select_value<pg::Value>(R"sql(
+        SELECT string_agg(format('"%s"', key), ' and ')
+          FROM (VALUES ('headers', $1::jsonb -> 'headers'), ('auth', $2::jsonb)) AS stored (key, value)
+         WHERE value <> '{}' AND NOT $3::jsonb ? key)sql",
+                                                  {old_options, old_auth, changes});
+    if (kept)
+        throw pg::Error("the stored " + *kept + " would be sent to another host", ERRCODE_INVALID_PARAMETER_VALUE,
+                        "Give " + *kept + " together with the new URL. The value null removes an option.");
 }
 
 void warn_if_not_allowed(const std::string &host)
@@ -217,6 +231,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
 {
     require_object(changes);
     std::int64_t id = 0;
+    std::string old_url;
     std::string url;
     std::string old_options;
     pg::Value old_auth;
@@ -224,11 +239,12 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
     log::as_owner([&] {
         id = pg::select_value<std::int64_t>("SELECT outbox.lock_webhook($1, retry => $2::jsonb ? 'url')",
                                             {name, changes});
-        std::tie(url, old_options, old_auth) = pg::select<std::string, std::string, pg::Value>(R"sql(
-            SELECT coalesce(btrim($2::jsonb ->> 'url', E' \t\r\n'), url), options, auth::text
+        std::tie(old_url, url, old_options, old_auth) =
+            pg::select<std::string, std::string, std::string, pg::Value>(R"sql(
+            SELECT url, coalesce(btrim($2::jsonb ->> 'url', E' \t\r\n'), url), options, auth::text
               FROM outbox.webhook WHERE webhook_id = $1)sql",
-                                                                                               {id, changes})
-                                                   .at(0);
+                                                                         {id, changes})
+                .at(0);
         ends_wait_for_role = pg::select_value<bool>(R"sql(
             SELECT $2::jsonb ? 'role' AND EXISTS (SELECT FROM outbox.roles_needed() WHERE (kind, name) = ('webhook', $1)))sql",
                                                     {name, changes});
@@ -238,6 +254,9 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
                                            {merge_options(old_options, changes)});
     const pg::Value auth = changed_auth(old_auth, changes);
     check_webhook(name, url, options, auth);
+    if (webhook::origin_of(url) != webhook::origin_of(old_url))
+        guard_credentials(old_options, old_auth, changes);
+    guard_transform("webhook", old_options, changes, [&] { return has_untransformed_events(id); });
     notice_unmatched_types(changes);
     options = settle_role(old_options, changes, with_plain_retention(options));
     warn_of_wrong_copy(name, old_options, options);
@@ -257,9 +276,6 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
         else if (has_new_secret || ends_wait_for_role || may_be_cure(old_options, options))
             pg::change("INSERT INTO outbox.webhook_change (webhook_id, retry, retry_now) VALUES ($1, false, true)",
                        {id});
-        if (pg::select_value<bool>("SELECT $1::jsonb ? 'transform' AND NOT $2::jsonb ? 'transform'",
-                                   {old_options, options}))
-            warn_of_untransformed_backlog(id);
     });
     return pg::select_value("SELECT $1::jsonb - 'headers'", {options});
 }

@@ -127,6 +127,14 @@ bool is_https(const std::string &url)
     return relay::lowercase(url).starts_with("https://");
 }
 
+std::string origin_of(const std::string &url)
+{
+    UrlParts parts = parts_of(url);
+    if (const std::string_view port = is_https(url) ? ":443" : ":80"; parts.host.ends_with(port))
+        parts.host.remove_suffix(port.size());
+    return relay::lowercase(std::string(parts.scheme).append(parts.host));
+}
+
 std::string with_target(std::string_view url, std::string_view target)
 {
     const auto split_query = [](std::string_view text) {

@@ -15,6 +15,9 @@ std::string encoded_url(std::string_view url);
 
 bool is_https(const std::string &url);
 
+// The scheme, host and port, in lowercase and without a default port.
+std::string origin_of(const std::string &url);
+
 // Appends the path of `target` to that of the URL, and its query to the URL's query.
 std::string with_target(std::string_view url, std::string_view target);
 

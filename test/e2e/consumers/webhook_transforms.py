@@ -46,16 +46,6 @@ def test_a_set_makes_one_request_per_row_in_order(pg, receiver, paused):
     assert "may have skipped it" in pg.value("SELECT detail FROM (TABLE outbox.event LIMIT 1) AS e, outbox.trace(event_id)")
 
 
-def test_removing_the_transform_warns_of_the_envelopes_that_wait(pg, receiver):
-    create_webhook(pg, receiver, "a", **SHAPE)
-    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
-    emit(pg, 1, 5)
-    wait_webhook(pg, "a", "backlog = 5")
-    pg.execute("""SELECT outbox.alter_webhook('a', '{"transform": null}'), outbox.resume_destination('webhook', 'a')""")
-    assert "5 waiting events will be sent as envelopes" in pg.log_text()
-    assert [request.json["payload"]["n"] for request in receiver.wait(5)] == [1, 2, 3, 4, 5]
-
-
 def test_text_is_sent_verbatim_with_its_content_type(pg, receiver):
     pg.execute("CREATE FUNCTION form(jsonb, text) RETURNS SETOF text LANGUAGE sql AS $$ VALUES (E'a=é\\n'), (NULL), ('') $$")
     create_webhook(pg, receiver, "a", transform="form(jsonb,text)", headers={"Content-Type": "text/plain"}, transform_timeout="5s")

@@ -105,6 +105,7 @@ def test_a_missing_function_stops_the_relay_and_uses_no_attempts(stage, pg):
     wait_until(lambda: ("handler unavailable",) in pg.execute("SELECT problem FROM outbox.problems()"))
     pg.execute("ALTER FUNCTION app.other RENAME TO shape")
     assert by_key([message.envelope for message in messages(stage)], "n") == shaped([1], 2)
+    pg.execute("CALL outbox.drain_destination('relay', 'default')")
     assert pg.value("""SELECT outbox.alter_relay('default', '{"transform": null}') ?| '{role, transform_timeout}'""") is False
 
 
