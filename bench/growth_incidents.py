@@ -176,7 +176,7 @@ def kill_in_inbox(trial: Trial) -> None:
 
 
 def kill_deliveries(trial: Trial) -> None:
-    trial.create("webhook", "a", requests={"bad": "PUT /{project_id}"})
+    trial.create("webhook", "a", critical=True, requests={"bad": "PUT /{project_id}"})
     trial.work("let them die", trial.size, emit("bad", trial.size), has("dead", trial.size))
 
 
@@ -195,8 +195,8 @@ def handle_dead(trial: Trial, kind: str) -> None:
 
 
 def store_backlog(trial: Trial, **options: object) -> None:
-    trial.create("webhook", "a", event_types="bad", **options)
-    trial.create("webhook", "b", event_types="good")
+    trial.create("webhook", "a", critical=True, event_types="bad", **options)
+    trial.create("webhook", "b", critical=True, event_types="good")
     trial.value("SELECT outbox.pause_destination('webhook', 'a')")
     trial.work("store them", trial.size, emit("bad", trial.size), has("backlog", trial.size))
 
@@ -212,7 +212,7 @@ def drain_backlog(trial: Trial) -> None:
 
 
 def block_webhook(trial: Trial) -> None:
-    trial.create("webhook", "a", requests={"bad": "POST /broken"})
+    trial.create("webhook", "a", critical=True, requests={"bad": "POST /broken"})
     trial.work("store them", trial.size, emit("bad", trial.size, "1"), has("backlog", trial.size))
 
 
@@ -226,7 +226,7 @@ def refresh_mirror(trial: Trial) -> None:
     """A small table is refreshed by TRUNCATE several times, while a large one gets its rows."""
     trial.value("""DROP TABLE IF EXISTS large, small; CREATE TABLE large (id int PRIMARY KEY);
                    CREATE TABLE small (id int PRIMARY KEY); SELECT outbox.track('large'), outbox.track('small')""")
-    trial.create("webhook", "a", mirror=True)
+    trial.create("webhook", "a", critical=True, mirror=True)
     trial.value("SELECT outbox.pause_destination('webhook', 'a')")
     rounds = trial.size // 100
     for number in range(rounds):
@@ -239,7 +239,7 @@ def reload_tables(trial: Trial) -> None:
     """Each of many tables is truncated and filled once."""
     tables = trial.size // 100
     trial.value("SET client_min_messages = warning; DROP SCHEMA IF EXISTS night CASCADE; CREATE SCHEMA night")
-    trial.create("webhook", "a", mirror=True)
+    trial.create("webhook", "a", critical=True, mirror=True)
     trial.value("SELECT outbox.pause_destination('webhook', 'a')")
     for table in (f"night.t{number}" for number in range(tables)):
         trial.value(f"CREATE TABLE {table} (id int PRIMARY KEY); SELECT outbox.track('{table}')")

@@ -49,7 +49,8 @@ def take(log: Path) -> list[list[str]]:
 
 def rate(pg: Postgres, url: str, log: Path, options: dict[str, object]) -> tuple[float, str]:
     """Events per second, and the size of a body."""
-    pg.execute("SELECT outbox.create_webhook('one', %s, %s)", (url, json.dumps({"max_in_flight": CONCURRENCY} | options)))
+    options = {"critical": True, "max_in_flight": CONCURRENCY} | options
+    pg.execute("SELECT outbox.create_webhook('one', %s, %s)", (url, json.dumps(options)))
     pg.execute(EMIT, (1, 0, EVENTS))
     began = time.time()
     wait_until(lambda: pg.value("SELECT delivered FROM outbox.webhooks WHERE name = 'one'") == EVENTS, 300, interval=0.3)

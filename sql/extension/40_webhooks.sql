@@ -67,7 +67,8 @@ COMMENT ON FUNCTION outbox.is_critical IS 'Internal. Returns the option "critica
 -- one lost request could cost all events beyond the retention before outbox.health() has warned.
 CREATE OR REPLACE FUNCTION outbox.holds_log(options jsonb, state text, since timestamptz) RETURNS boolean
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.is_critical(options)
+    SELECT state = 'holding'
+        OR outbox.is_critical(options)
        AND (state = 'active' OR since > clock_timestamp() - least(current_setting('outbox_relay.retention')::interval, '5 minutes'))
 $$;
 COMMENT ON FUNCTION outbox.holds_log IS
@@ -79,6 +80,24 @@ CREATE OR REPLACE FUNCTION outbox.has_pending_since(webhook_id bigint, queued_by
         OR coalesce((SELECT queued_at < $2 FROM outbox.webhook_deferred WHERE webhook_id = $1 ORDER BY page LIMIT 1), false)
 $$;
 COMMENT ON FUNCTION outbox.has_pending_since IS 'Internal. Whether a pending event of the webhook was queued or deferred before that time.';
+
+-- If the log no longer has the event, an envelope still tells. The last match is its own, and not one in the payload.
+CREATE OR REPLACE FUNCTION outbox.tenant_of_delivery(event_id uuid, body text) RETURNS jsonb
+    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    number CONSTANT bigint := outbox.event_number(event_id);
+    value CONSTANT text := $pattern$(?:null|"(?:[^"\\]|\\.)*")$pattern$;
+BEGIN
+    RETURN jsonb_strip_nulls(coalesce(
+        (SELECT jsonb_build_object('workspace_id', workspace_id, 'project_id', project_id,
+                                   'moved', nullif(headers ?| '{outbox-moved, outbox-moved-on}', false))
+           FROM outbox.event AS e WHERE id = number AND e.event_id = $1),
+        ('{' || substring(body FROM format('^[{]"version":"1[.]0","id":.*,("workspace_id":%1$s,"project_id":%1$s),"initiator_id":', value))
+             || '}')::jsonb));
+END
+$$;
+COMMENT ON FUNCTION outbox.tenant_of_delivery IS
+    'Internal. The workspace_id and project_id of a stored delivery, and "moved" if its row has changed them. Null if that is unknown.';
 
 CREATE OR REPLACE FUNCTION outbox.start_webhooks() RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
@@ -222,9 +241,10 @@ CREATE OR REPLACE VIEW outbox.webhooks AS
                 -- With EXISTS, the planner may hash the whole table, which is empty whenever it is analyzed.
                 WHEN (SELECT true FROM outbox.webhook_change AS c WHERE c.webhook_id = w.id AND retry LIMIT 1) THEN 'active'
                 WHEN s.disabled_at IS NOT NULL THEN 'disabled'
+                WHEN s.held_at IS NOT NULL THEN 'holding'
                 WHEN s.failing_since IS NOT NULL THEN 'failing'
                 ELSE 'active' END AS state,
-           coalesce(w.paused_at, s.disabled_at, s.failing_since) AS since,
+           coalesce(w.paused_at, s.disabled_at, s.held_at, s.failing_since) AS since,
            CASE WHEN only_restored THEN 'restored or copied' ELSE w.pause_reason END AS pause_reason,
            CASE WHEN s.not_before > statement_timestamp() THEN s.not_before END AS backoff_until,
            coalesce(s.backlog + s.deferred, 0) AS backlog, coalesce(s.dead, 0) AS dead, coalesce(s.delivered, 0) AS delivered,

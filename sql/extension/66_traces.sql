@@ -42,13 +42,16 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
                ) AS found (webhook_id, state, since)
          WHERE webhook_id NOT IN (SELECT webhook_id FROM unfinished)
     )
-    SELECT w.name, u.state, u.since, CASE WHEN u.state = 'parked' THEN concat('room in the backlog', ' of the webhook, which is ' || nullif(w.state, 'active')) END,
+    SELECT w.name, u.state, u.since,
+           CASE WHEN u.state = 'parked' AND w.state = 'holding' THEN 'a decision about the tenant of the webhook'
+                WHEN u.state = 'parked' THEN concat('room in the backlog', ' of the webhook, which is ' || nullif(w.state, 'active')) END,
            NULL::integer, NULL::timestamptz, NULL
       FROM unsent AS u JOIN outbox.webhooks AS w USING (webhook_id)
     UNION ALL
     SELECT w.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, CASE WHEN d.dead THEN d.died_at ELSE d.queued_at END,
            CASE WHEN d.dead THEN NULL
                 WHEN w.state IN ('paused', 'disabled') THEN format('a call of outbox.resume_destination(), because the webhook is %s', w.state)
+                WHEN w.state = 'holding' THEN 'a decision about the tenant of the webhook'
                 WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
                 WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
                 ELSE 'its turn' END,

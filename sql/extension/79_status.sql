@@ -235,7 +235,7 @@ CREATE OR REPLACE FUNCTION outbox.inbox_status(max_delay interval) RETURNS SETOF
 $$;
 COMMENT ON FUNCTION outbox.inbox_status IS 'Internal. The part of outbox.destination_status() that concerns inboxes.';
 
--- The rows have no detail, because it is slow to look up the last errors of thousands of webhooks.
+-- The rows name no error, because it is slow to look up the last errors of thousands of webhooks.
 CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SETOF outbox.status
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     -- The highest id that has used half of the log's retention, by time or by size, and the same for max_retained.
@@ -247,8 +247,8 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
                   FROM outbox.slice AS s, LATERAL (SELECT max(id) FROM outbox.event AS e WHERE e.slice = s.slice) AS e (highest)
                  WHERE highest IS NOT NULL) AS slices (highest, size_from_here)
     ), webhooks AS MATERIALIZED (
-        SELECT webhook_id, name, options, state, since, w.backlog, w.dead, w.deferred, w.dropped_at, d.lowest_id, deletes_nothing,
-               outbox.is_critical(options) AS critical, least(k.oldest, d.queued_at) AS oldest,
+        SELECT webhook_id, name, options, state, since, w.backlog, w.dead, w.deferred, w.dropped_at, d.lowest_id, deletes_nothing, held_at,
+               outbox.is_critical(options) OR held_at IS NOT NULL AS critical, least(k.oldest, d.queued_at) AS oldest,
                least(k.oldest_untried, d.queued_at) AS oldest_untried,
                coalesce(least(s.failing_since, mostly_failing_since), '-infinity') AS failing_since,
                w.backlog > 0 AND state <> 'paused' AND outbox.is_stalled(NULL, mostly_failing_since, false)
@@ -274,19 +274,24 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
     )
     -- One tenant's endpoint must not page the operator, unless its option "critical" says so.
     SELECT 'webhook', name, NULL::smallint, CASE WHEN p.pages AND critical THEN 'failing' WHEN p.is_minor THEN 'ok' ELSE 'degraded' END,
-           p.condition, p.problem, p.since, oldest, backlog, critical, NULL
+           p.condition, p.problem, p.since, oldest, backlog, critical,
+           CASE WHEN p.problem = 'webhook needs tenant'
+                THEN format('call outbox.alter_webhook(%L, ...) with its "workspace_id" or "project_id", or with "critical": true if it '
+                            'may see all tenants', name) END
       FROM webhooks AS w, (SELECT clock_timestamp() - max_delay) AS t (late_before)
      -- VALUES would set up its subqueries again for each webhook, which takes most of the time.
      CROSS JOIN LATERAL (
+           SELECT 'stalled', 'webhook needs tenant', held_at, held_at IS NOT NULL, state <> 'paused', false
+           UNION ALL
            SELECT CASE WHEN stalled THEN 'stalled' WHEN state = 'failing' THEN 'retrying' ELSE 'working' END, 'webhook failures', since,
                   state IN ('failing', 'disabled') OR stalled OR dead > 0, false, NOT stalled AND dead = 0 AND since >= late_before
            UNION ALL
            SELECT CASE WHEN state = 'paused' THEN 'paused' WHEN stalled THEN 'stalled' ELSE 'late' END, 'webhook behind', coalesce(since, oldest),
-                  oldest < late_before AND NOT pg_is_in_recovery(),
+                  oldest < late_before AND held_at IS NULL AND NOT pg_is_in_recovery(),
                   state <> 'paused' AND (oldest_untried < late_before OR stalled AND failing_since < late_before), false
            UNION ALL
            SELECT 'losing', 'webhook events soon lost', oldest,
-                  deferred > 0 AND lowest_id <= CASE WHEN critical AND state = 'active' THEN (SELECT of_limit FROM older_half)
+                  deferred > 0 AND lowest_id <= CASE WHEN critical AND state = 'active' OR held_at IS NOT NULL THEN (SELECT of_limit FROM older_half)
                                                      ELSE (SELECT greatest(of_retention, of_limit) FROM older_half) END, true, false
            UNION ALL
            SELECT 'working', 'webhook backlog high', NULL, backlog > outbox.half_max_backlog(options), false, false
@@ -371,10 +376,11 @@ COMMENT ON FUNCTION outbox.pull_status IS 'Internal. The part of outbox.destinat
 -- No retry helps, so this pages immediately, also for a tenant's webhook.
 CREATE OR REPLACE FUNCTION outbox.role_status() RETURNS SETOF outbox.status
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT kind, name, NULL::smallint, 'failing', 'stalled', 'role needed', NULL::timestamptz, NULL::timestamptz, NULL::bigint, true,
+    SELECT kind, name, NULL::smallint, CASE WHEN paused OR restored THEN 'degraded' ELSE 'failing' END, 'stalled', 'role needed',
+           NULL::timestamptz, NULL::timestamptz, NULL::bigint, true,
            format('%s would run as a superuser, but role "%s" can replace it: call outbox.alter_%s(%L, %L)',
                   function, owner, kind, name, jsonb_build_object('role', owner))
-      FROM outbox.roles_needed()
+      FROM outbox.roles_needed() JOIN outbox.destination_state USING (kind, name)
 $$;
 COMMENT ON FUNCTION outbox.role_status IS 'Internal. The part of outbox.destination_status() that concerns the roles of handlers and transforms.';
 

@@ -61,3 +61,6 @@ CREATE TABLE outbox.trusted_owner (
     owner    text,
     PRIMARY KEY (function, owner)
 );
+
+ALTER TABLE outbox.webhook ADD got_tenant_later boolean NOT NULL DEFAULT false;
+ALTER TABLE outbox.webhook_state ADD held_at timestamptz, ADD screened_for text;

@@ -25,7 +25,7 @@ def test_a_trace_says_why_a_row_has_not_arrived(pg, receiver, visitor, password)
 def test_pg_monitor_can_follow_every_link(pg, receiver, visitor, password):
     pg.execute(ISSUES + "; GRANT pg_monitor TO guest")
     receiver.answer = lambda request: 400
-    create_webhook(pg, receiver, "a", retry_schedule=[1])
+    create_webhook(pg, receiver, "a", critical=True, retry_schedule=[1])
     pg.execute("INSERT INTO issues VALUES (1)")
     wait_webhook(pg, "a", "dead = 1")
     visitor.log_in("guest", password)

@@ -17,8 +17,8 @@ def disable_a_webhook(pg, receiver, name):
     """Its receiver works again, but rejects the first event of issue 1, behind which a second one waits."""
     pg.execute(ISSUES)
     receiver.answer = lambda request: (410, {}, MARKUP.encode()) if request.path == "/broken" else 200
-    create_webhook(pg, receiver, "healthy")
-    pg.execute("SELECT outbox.create_webhook(%s, %s)", (name, receiver.url + "/broken"))
+    create_webhook(pg, receiver, "healthy", critical=True)
+    pg.execute("""SELECT outbox.create_webhook(%s, %s, '{"critical": true}')""", (name, receiver.url + "/broken"))
     pg.execute("INSERT INTO issues SELECT i, 'acme', CASE i WHEN 1 THEN %s ELSE 'fine' END FROM generate_series(1, 20) AS i",
                (MARKUP,))
     pg.execute("UPDATE issues SET name = 'fine', labels = '{1, 2}' WHERE id = 1")

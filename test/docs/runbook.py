@@ -282,6 +282,21 @@ def webhook_deletes_nothing(stage):
 
 
 @contextmanager
+def webhook_needs_tenant(stage):
+    create_webhook(stage.pg, stage.receiver, "acme")
+    stage.pg.execute("SELECT outbox.emit('t', '{}', workspace_id => '7')")
+    yield
+
+
+@contextmanager
+def role_needed(stage):
+    stage.pg.execute(handlers.SCHEMA + "ALTER FUNCTION app.on_event OWNER TO postgres")
+    stage.pg.execute("""SELECT outbox.create_relay('audit', '{"handler": "app.on_event"}')""")
+    stage.pg.execute("ALTER FUNCTION app.on_event OWNER TO app")
+    yield
+
+
+@contextmanager
 def webhook_far_behind(stage):
     create_webhook(stage.pg, stage.receiver, "a", max_backlog=1, event_types="t")
     stage.pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
@@ -423,6 +438,8 @@ CASES = {
     "webhooks restored": (webhooks_restored, LOOPBACK),
     "webhook events soon lost": (webhook_far_behind, LOOPBACK),
     "webhook deletes nothing": (webhook_deletes_nothing, LOOPBACK),
+    "webhook needs tenant": (webhook_needs_tenant, LOOPBACK),
+    "role needed": (role_needed, {}),
     "webhook overflow": (webhook_loses_events, LOOPBACK),
     "paused": (paused, {}),
     "capture failures": (capture_failures, {}),
@@ -448,10 +465,10 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, make_server
 
 def test_no_repair_resumes_a_webhook_that_was_paused_on_purpose(brokerless, receiver):
     pg = brokerless
-    create_webhook(pg, receiver, "unpaid")
-    pg.execute("SELECT outbox.pause_destination('webhook', 'unpaid', 'on purpose')")
+    create_webhook(pg, receiver, "acme")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'acme', 'on purpose')")
     handlers.emit(pg, 1)
-    wait_webhook(pg, "unpaid", "backlog = 1")
+    wait_webhook(pg, "acme", "backlog = 1")
     repairs = [sql for problem, text in problem_sections().items() if "webhook" in problem for _, sql in blocks(text)]
     _, (_, print_resumes), _ = blocks(section("how-to/operations.md", "### Move to a new cluster"))
     assert len(repairs) > 5

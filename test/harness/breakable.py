@@ -296,7 +296,7 @@ class Webhook(OverHttp):
         url = self.listen()
         for name, route in (NAME, MAIN), ("neighbor", OTHER):
             self.execute("SELECT outbox.create_webhook(%s, %s, %s)", name, url,
-                         json.dumps(self.options | {"event_types": f"{route}*"}))
+                         json.dumps(self.options | {"event_types": f"{route}*", "critical": True}))
 
     def answer(self, request: Request) -> object:
         payloads = [each["payload"] for each in (request.json if isinstance(request.json, list) else [request.json])]

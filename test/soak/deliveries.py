@@ -39,7 +39,7 @@ FUNCTIONS = [
 ]
 # A transform may have to wait for VACUUM FULL. If one fails, a quick retry keeps that fault from also stalling the run.
 # The small backlog makes the webhooks defer events.
-WEBHOOK = {"transform_timeout": 5000, "max_backlog": 20, "retry_schedule": [1] * 100}
+WEBHOOK = {"critical": True, "transform_timeout": 5000, "max_backlog": 20, "retry_schedule": [1] * 100}
 TOKEN = b'{"access_token": "token", "expires_in": 5}'
 
 TAKE_HANDLED = "WITH taken AS (DELETE FROM handled RETURNING *) SELECT role, seen, event FROM taken ORDER BY place"
@@ -70,7 +70,7 @@ def create(pg, receiver):
         create_webhook(pg, receiver, role, transform="public.with_seen", role=role, **WEBHOOK, **options)
     create_webhook(pg, receiver, "stored", transform="public.stored_body", role="ann", entities=STORED_ENTITY, **WEBHOOK)
     create_webhook(pg, receiver, MIRROR, mirror=True, entities=list(RELOADED), body="ndjson", batch_events=1, items_member="items",
-                   retry_schedule=WEBHOOK["retry_schedule"])
+                   critical=True, retry_schedule=WEBHOOK["retry_schedule"])
 
 
 class Deliveries:

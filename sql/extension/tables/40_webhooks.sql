@@ -15,7 +15,8 @@ CREATE TABLE outbox.webhook (
     pause_reason      text,
     secret_text       text,
     filter_changed_at timestamptz,
-    auth              jsonb
+    auth              jsonb,
+    got_tenant_later  boolean NOT NULL DEFAULT false
 );
 COMMENT ON TABLE outbox.webhook IS 'Webhooks with their secrets. The view outbox.webhooks shows them without.';
 COMMENT ON COLUMN outbox.webhook.webhook_id IS 'From the clock of event ids. The webhook receives events with higher ids.';
@@ -24,6 +25,7 @@ COMMENT ON COLUMN outbox.webhook.log_id IS
 COMMENT ON COLUMN outbox.webhook.secret_text IS
     'An imported secret as it was given. Null stands for "whsec_" and the column secret in base64.';
 COMMENT ON COLUMN outbox.webhook.auth IS 'The option "auth": OAuth2 client credentials, or a client certificate with its key.';
+COMMENT ON COLUMN outbox.webhook.got_tenant_later IS 'It was created without a tenant, so it may have queued the events of others.';
 
 CREATE TABLE outbox.webhook_change (
     webhook_id    bigint  NOT NULL,
@@ -64,7 +66,9 @@ CREATE TABLE outbox.webhook_state (
     replaced      bigint NOT NULL DEFAULT 0,
     delete_routes jsonb,
     mostly_failing_since timestamptz,
-    policy        bigint[]
+    policy        bigint[],
+    held_at       timestamptz,
+    screened_for  text
 ) WITH (fillfactor = 45);
 COMMENT ON TABLE outbox.webhook_state IS 'The counters and health of each webhook. Only the worker writes them.';
 COMMENT ON COLUMN outbox.webhook_state.outage_since IS
@@ -75,6 +79,10 @@ COMMENT ON COLUMN outbox.webhook_state.delete_routes IS
 COMMENT ON COLUMN outbox.webhook_state.mostly_failing_since IS
     'Since when more events have begun to wait than were delivered, while several keys fail. Successes do not reset it.';
 COMMENT ON COLUMN outbox.webhook_state.policy IS 'Internal. The failure policy, as the worker has saved it. Null without a backlog.';
+COMMENT ON COLUMN outbox.webhook_state.held_at IS
+    'Since when it waits at an event with a tenant, because it has no tenant and does not say that it wants all.';
+COMMENT ON COLUMN outbox.webhook_state.screened_for IS
+    'Internal. What its stored deliveries are known to suit: "tenant", "no tenant", or "nobody" while they are withheld.';
 
 CREATE TABLE outbox.webhook_attempt (
     webhook_id      bigint,

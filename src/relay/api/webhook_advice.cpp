@@ -119,21 +119,24 @@ void warn_of_events_before_mirror(const std::string &webhook)
 
 } // namespace
 
-void warn_of_missing_tenant(const std::string &webhook, const std::string &options)
+void refuse_missing_tenant(const std::string &webhook, const std::string &options)
 {
-    if (pg::select_value<bool>("SELECT jsonb_strip_nulls($1::jsonb) ?| '{workspace_id, project_id, critical}'",
-                               {options}))
+    const webhook::Options parsed = webhook::options_of(options);
+    if (!parsed.is_undecided())
         return;
     log::as_owner([&] {
-        for (const auto &[table] :
-             pg::select<std::string>("SELECT target::text FROM outbox.rules WHERE jsonb_strip_nulls(rule) ?| "
-                                     "'{workspace_id, project_id}' LIMIT 1"))
-            pg::warn(std::string("webhook \"")
-                         .append(webhook)
-                         .append("\" gets the events of all tenants, such as those in table ")
-                         .append(table),
-                     "If it belongs to a customer, drop it, and create it with a \"workspace_id\". If it is your own, "
-                     "say so with \"critical\": true.");
+        for (const auto &[table, type, entity] : pg::select<std::string, std::string, std::string>(R"sql(
+                SELECT target::text, event_type, entity FROM outbox.rules, outbox.captured_types_of(target)
+                 WHERE jsonb_strip_nulls(rule) ?| '{workspace_id, project_id}' AND operation <> 'truncate')sql"))
+            if (parsed.filter.event_types.passes(pg::utf8(type)) && parsed.filter.entities.passes(pg::utf8(entity)))
+                throw pg::Error(
+                    std::string("webhook \"")
+                        .append(webhook)
+                        .append("\" needs a tenant, because it would get the events of all tenants in table ")
+                        .append(table),
+                    ERRCODE_INVALID_PARAMETER_VALUE,
+                    R"(If it belongs to a customer, give it a "workspace_id" or "project_id". If it is )"
+                    R"(your own and may see all tenants, set "critical": true.)");
     });
 }
 

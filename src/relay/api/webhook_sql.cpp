@@ -197,6 +197,24 @@ void check_webhook(const std::string &name, const std::string &url, const std::s
         warn_if_not_allowed(webhook::host_of_url(parsed_auth.token_url));
 }
 
+// Returns whether the webhook gets its first tenant. One that was undecided before may stay so, because it is held.
+bool check_tenant_change(const std::string &name, const std::string &old_options, const std::string &options)
+{
+    const auto [had_tenant, differs, was_critical] = pg::select<bool, bool, bool>(R"sql(
+        SELECT coalesce(old ->> 'workspace_id', old ->> 'project_id') IS NOT NULL,
+               (old ->> 'workspace_id', old ->> 'project_id') IS DISTINCT FROM (new ->> 'workspace_id', new ->> 'project_id'),
+               (old ->> 'critical')::boolean IS TRUE
+          FROM (SELECT $1::jsonb, $2::jsonb) AS o (old, new))sql",
+                                                                                  {old_options, options})
+                                                         .at(0);
+    if (had_tenant && differs)
+        throw pg::Error("the workspace and project of a webhook cannot be changed", ERRCODE_INVALID_PARAMETER_VALUE,
+                        "Create a new webhook. The backlog of this one belongs to its current tenant.");
+    if (was_critical)
+        refuse_missing_tenant(name, options);
+    return differs;
+}
+
 // These two are called with the user's rights, which decide about the role of a transform. They return JSON.
 std::string create_webhook(const std::string &name, const std::string &url, const std::string &options)
 {
@@ -208,7 +226,7 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
     warn_of_uppercase_uuid(kept);
     notice_unmatched_types(kept);
     kept = settle_role("{}", options, with_plain_retention(kept));
-    warn_of_missing_tenant(name, kept);
+    refuse_missing_tenant(name, kept);
     warn_of_wrong_copy(name, "{}", kept);
     std::string result;
     log::as_owner([&] {
@@ -259,15 +277,13 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
     guard_transform("webhook", old_options, changes, [&] { return has_untransformed_events(id); });
     notice_unmatched_types(changes);
     options = settle_role(old_options, changes, with_plain_retention(options));
+    warn_of_uppercase_uuid(changes);
     warn_of_wrong_copy(name, old_options, options);
-    if (pg::select_value<bool>(R"sql(
-            SELECT ($1::jsonb ->> 'workspace_id', $1::jsonb ->> 'project_id')
-                   IS DISTINCT FROM ($2::jsonb ->> 'workspace_id', $2::jsonb ->> 'project_id'))sql",
-                               {old_options, options}))
-        throw pg::Error("the workspace and project of a webhook cannot be changed", ERRCODE_INVALID_PARAMETER_VALUE,
-                        "Create a new webhook. The backlog of this one belongs to its current tenant.");
+    const bool gets_tenant = check_tenant_change(name, old_options, options);
     log::as_owner([&] {
-        pg::change("UPDATE outbox.webhook SET url = $2, options = $3::jsonb WHERE webhook_id = $1", {id, url, options});
+        pg::change(R"sql(
+            UPDATE outbox.webhook SET url = $2, options = $3::jsonb, got_tenant_later = got_tenant_later OR $4 WHERE webhook_id = $1)sql",
+                   {id, url, options, gets_tenant});
         const bool has_new_secret = change_secret(id, changes);
         if (auth != old_auth)
             store_auth(id, auth);

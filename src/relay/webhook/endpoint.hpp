@@ -99,6 +99,7 @@ struct State {
     std::int64_t deferred = 0;          // events that wait in the log for room in the backlog
     std::int64_t next_page = 0;         // of their IDs; not a column
     std::vector<std::int64_t> policy{}; // as it was loaded; Endpoint::policy is the current one
+    WallTime held_at{};                 // when it met an event that its options withhold
 };
 
 // What the option log_requests keeps.
@@ -181,6 +182,7 @@ struct Endpoint {
     bool needs_deferred = false;
 
     bool active() const { return !config.paused && state.disabled_at == WallTime{}; }
+    bool is_held() const { return state.held_at != WallTime{}; }
     bool is_sending(WallTime now) const { return active() && now >= state.not_before; }
     bool is_busy(const Delivery &delivery) const { return delivery.in_flight || busy_keys.contains(delivery.key); }
     bool needs_token(transport::Clock::time_point now) const

@@ -8,7 +8,7 @@
 namespace outbox::webhook {
 
 struct Notice {
-    enum class Kind { failing, dead, dropping, recovered };
+    enum class Kind { failing, dead, dropping, held, recovered };
     Kind kind;
     WebhookId webhook;
     std::string detail; // in any encoding

@@ -160,7 +160,7 @@ std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTi
     for (const Config *config : configs) {
         if (event.event_type == disabled_type && !scheduler_.endpoints().at(config->id).active())
             continue; // it would arrive when it is no longer true
-        if (!was_parked && !scheduler_.admit(config->id, event))
+        if ((!was_parked || config->options.withholds(event)) && !scheduler_.admit(config->id, event, now))
             continue;
         std::string payload;
         if (const auto own = redacted(config->options, event, payload)) {
@@ -178,6 +178,8 @@ std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTi
 void Router::catch_up(WebhookId id, const log::EventView &event, WallTime queued_at, WallTime now)
 {
     const Config &config = scheduler_.endpoints().at(id).config;
+    if (event.event_type != ping_type && !config.options.matches_tenant(event))
+        return;
     std::string payload;
     const log::EventView shown = redacted(config.options, event, payload).value_or(event);
     Delivery delivery = delivery_of(config, shown, encode(shown, config.options.body));

@@ -9,6 +9,7 @@
 //
 // An endpoint stores at most max_backlog deliveries. Beyond that, its events are deferred: it notes only their IDs, and
 // reads them from the log again as its backlog drains. New events follow the deferred ones, so the order holds.
+// An event that the options withhold is deferred too, and the endpoint is held: it reads none until the options change.
 //
 // An event for a transform is queued as its envelope. When its turn is near, the results replace it, and must be
 // committed before the next dispatch(), so that every attempt sends the same bytes.
@@ -92,11 +93,13 @@ class Scheduler {
 
     // Whether the event may be added now. Otherwise it is deferred.
     bool admit(WebhookId id, const log::EventView &event, WallTime now = {});
+    // Holds the endpoint if its options withhold the event, and returns whether they do.
+    bool hold_for(WebhookId id, const log::EventView &event, WallTime now);
     void add(Delivery delivery, WallTime now);
     // The next endpoint with room for deferred events. The caller adds some, and calls took_deferred(). It must not
     // call this more often than catching_up() has said before the changes are written.
     const Endpoint &next_to_catch_up();
-    // If the endpoint has room, a count of 0 means that it has no deferred events.
+    // If the endpoint has room and is not held, a count of 0 means that it has no deferred events.
     void took_deferred(TakenIds taken, WallTime now);
     // Reports deferred events that the caller has found lost, and has counted in the endpoint's state.
     void note_lost(WebhookId id, std::int64_t events, WallTime now);

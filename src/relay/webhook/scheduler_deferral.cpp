@@ -18,10 +18,21 @@ bool has_room_for(const Endpoint &endpoint, const log::EventView &event)
 
 } // namespace
 
-bool Scheduler::admit(WebhookId id, const log::EventView &event, WallTime /*now*/)
+bool Scheduler::hold_for(WebhookId id, const log::EventView &event, WallTime now)
 {
     Endpoint &endpoint = endpoints_.at(id);
-    if (has_room_for(endpoint, event))
+    if (!endpoint.config.options.withholds(event))
+        return false;
+    if (!endpoint.is_held())
+        endpoint.state.held_at = now;
+    notify({Notice::Kind::held, id}, now);
+    return true;
+}
+
+bool Scheduler::admit(WebhookId id, const log::EventView &event, WallTime now)
+{
+    Endpoint &endpoint = endpoints_.at(id);
+    if (!hold_for(id, event, now) && has_room_for(endpoint, event))
         return true;
     State &state = endpoint.state;
     changes_.touched.insert(id);
@@ -43,7 +54,7 @@ void Scheduler::await_deferred(Endpoint &endpoint)
 {
     const int worthwhile = std::min(ids_per_page, (endpoint.config.options.max_backlog + 1) / 2);
     const bool has_room = endpoint.room() >= (endpoint.queue.empty() ? 1 : worthwhile);
-    if (endpoint.state.deferred > 0 && has_room && !std::exchange(endpoint.needs_deferred, true))
+    if (endpoint.state.deferred > 0 && has_room && !endpoint.is_held() && !std::exchange(endpoint.needs_deferred, true))
         needs_deferred_.push_back(endpoint.config.id);
 }
 
@@ -60,7 +71,7 @@ void Scheduler::took_deferred(TakenIds taken, WallTime now)
     State &state = endpoint.state;
     if (taken.count > 0)
         state.deferred = std::max<std::int64_t>(state.deferred - taken.count, 0);
-    else if (endpoint.room() > 0)
+    else if (endpoint.room() > 0 && !endpoint.is_held())
         state.deferred = 0;
     state.dropped += std::ssize(taken.lost);
     note_lost(taken.webhook, std::ssize(taken.lost), now);

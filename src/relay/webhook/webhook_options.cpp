@@ -26,7 +26,7 @@ void set_tenant(Options &options, const Option &option)
 {
     if (option.text.empty())
         throw OptionError("option \"" + option.key + "\" must not be null or empty",
-                          "Omit the option to receive the events of all tenants.");
+                          R"(To receive the events of all tenants, omit the option, and set "critical": true.)");
     options.*Id = option.text;
 }
 
@@ -107,8 +107,8 @@ constexpr relay::KnownOption<Options> known_options[] = {
     {"batch_events", "number", set_batch_limit<&Options::batch_events, &relay::RelayOptions::batch_events>},
     {"body", "string", set_body},
     {"ca", "string", set_ca},
-    // The worker does not need this value, so it is only checked. Its readers call outbox.is_critical().
-    {"critical", "boolean", [](Options &, const Option &from) { relay::truth(from); }},
+    // Its other meanings are in outbox.is_critical().
+    {"critical", "boolean", [](Options &to, const Option &from) { to.wants_all_tenants = relay::truth(from); }},
     {"dead_retention", "number",
      [](Options &to, const Option &from) { to.dead_retention = whole_number(from, "seconds", 1, INT_MAX); }},
     {"entities", relay::text_or_list, relay::set_filter<&relay::Filter::entities>},

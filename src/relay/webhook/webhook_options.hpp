@@ -11,6 +11,7 @@ struct Options {
     relay::Filter filter;
     std::string workspace_id; // these two: "" matches every event
     std::string project_id;
+    bool wants_all_tenants = false; // "critical" is explicitly true
     relay::Body body = relay::Body::envelope;
     int batch_events = 50;             // these three: of the body "batch"
     int batch_body_size = 1024 * 1024; // bytes
@@ -46,11 +47,19 @@ struct Options {
                !headers.sets("traceparent") && !headers.sets("tracestate");
     }
 
-    bool matches(const log::EventView &event) const
+    // It has no tenant and does not say that it wants all, so it may be a customer's whose tenant was forgotten.
+    bool is_undecided() const { return workspace_id.empty() && project_id.empty() && !wants_all_tenants; }
+    bool withholds(const log::EventView &event) const
+    {
+        return is_undecided() && (event.workspace_id || event.project_id);
+    }
+
+    bool matches_tenant(const log::EventView &event) const
     {
         return (workspace_id.empty() || event.workspace_id == workspace_id) &&
-               (project_id.empty() || event.project_id == project_id) && filter.passes(event);
+               (project_id.empty() || event.project_id == project_id);
     }
+    bool matches(const log::EventView &event) const { return matches_tenant(event) && filter.passes(event); }
 };
 
 // Throws OptionError.

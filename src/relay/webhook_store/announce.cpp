@@ -68,6 +68,9 @@ void write_to_log(const Notice &notice)
         return pg::warn(subject + " has a dead delivery: " + detail, relay::dead_letters_hint);
     case Notice::Kind::dropping:
         return pg::warn(subject + " drops events, because " + detail, "Fix the endpoint, or raise max_backlog.");
+    case Notice::Kind::held:
+        return pg::warn(subject + " waits at an event with a tenant",
+                        R"(Give it a "workspace_id" or "project_id", or "critical": true if it may see all tenants.)");
     case Notice::Kind::recovered:
         return pg::call([&] { ereport(LOG, errmsg("%s has recovered", subject.c_str())); });
     }

@@ -60,7 +60,7 @@ void load_deferred(Router &router, WallTime now)
     TakenIds taken{.webhook = endpoint.config.id};
     std::size_t bytes = 0;
     // The log is read in ascending order, but a page's IDs ascend only within each of the lane's windows.
-    while (taken.count < std::ssize(rows) && bytes < bytes_per_load) {
+    while (taken.count < std::ssize(rows) && bytes < bytes_per_load && !endpoint.is_held()) {
         std::vector<log::EventId> run;
         for (auto row = rows.begin() + taken.count;
              row != rows.end() && (run.empty() || run.back().value < std::get<2>(*row)); ++row)
@@ -71,12 +71,14 @@ void load_deferred(Router &router, WallTime now)
                 taken.lost.push_back(next->value);
         };
         const auto stopped_at = relay::read_from_log(run, bytes_per_load - bytes, [&](const log::EventView &event) {
+            if (endpoint.is_held() || scheduler.hold_for(taken.webhook, event, now))
+                return;
             pass_missing(event.id);
             ++next;
             bytes += event.payload.size();
             router.catch_up(taken.webhook, event, std::get<1>(rows.front()), now);
         });
-        if (!stopped_at)
+        if (!stopped_at && !endpoint.is_held())
             pass_missing({INT64_MAX});
         taken.page = std::get<0>(rows.front());
         taken.count += static_cast<int>(next - run.begin());

@@ -358,6 +358,44 @@ std::vector<std::string> discard_job_deliveries(WebhookId id, std::int64_t job)
     return messages;
 }
 
+bool has_deliveries_of_tenants(WebhookId id)
+{
+    static pg::Query<> select(R"sql(
+        SELECT FROM (SELECT message_id, event_id, envelope, body FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead
+                     UNION ALL
+                     SELECT message_id, event_id, envelope, body FROM outbox.webhook_delivery WHERE webhook_id = $1 AND dead) AS d
+         WHERE coalesce(outbox.tenant_of_delivery(coalesce(event_id, message_id), coalesce(envelope, body)) <> '{}',
+                        EXISTS (SELECT FROM outbox.rules WHERE jsonb_strip_nulls(rule) ?| '{workspace_id, project_id}'))
+         LIMIT 1)sql");
+    return !select({id}).empty();
+}
+
+// A body that was made for all tenants is not redacted, so that of a row which has moved is in doubt too.
+std::vector<std::string> remove_deliveries_of_others(WebhookId id)
+{
+    std::vector<std::string> messages;
+    for (auto &[message_id] : pg::select<std::string>(R"sql(
+            WITH judged AS MATERIALIZED (
+                SELECT id, message_id, tenant @> jsonb_strip_nulls(jsonb_build_object('workspace_id', options ->> 'workspace_id',
+                                                                                      'project_id', options ->> 'project_id')) AS is_own,
+                       tenant ? 'moved' AS has_moved
+                  FROM outbox.webhook_delivery JOIN outbox.webhook USING (webhook_id),
+                       outbox.tenant_of_delivery(coalesce(event_id, message_id), coalesce(envelope, body)) AS tenant
+                 WHERE webhook_id = $1 AND event_type <> $2),
+            of_others AS (DELETE FROM outbox.webhook_delivery WHERE webhook_id = $1 AND id IN (SELECT id FROM judged WHERE NOT is_own)),
+            in_doubt AS (
+                UPDATE outbox.webhook_delivery
+                   SET dead = true, skipped = true, died_at = now(), next_attempt_at = NULL,
+                       last_error = 'it was queued before the webhook had a tenant, and may have the values of another one'
+                 WHERE webhook_id = $1 AND id IN (SELECT id FROM judged WHERE is_own IS NULL OR is_own AND has_moved))
+            SELECT message_id FROM judged WHERE is_own IS NOT TRUE OR has_moved)sql",
+                                                      {id, ping_type}))
+        messages.push_back(std::move(message_id));
+    end_failure_without_cause(id);
+    schedule_resent(id);
+    return messages;
+}
+
 void retry_deliveries(WebhookId id)
 {
     static pg::Query<> update(R"sql(

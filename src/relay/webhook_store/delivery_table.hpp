@@ -32,4 +32,10 @@ std::vector<std::string> discard_job_deliveries(WebhookId id, std::int64_t job);
 // Makes every key of the webhook due now, with fresh attempts.
 void retry_deliveries(WebhookId id);
 
+// Whether a pending or dead delivery may belong to a tenant.
+bool has_deliveries_of_tenants(WebhookId id);
+// For a webhook that has got a tenant. Deletes the deliveries that do not belong to it, and skips those in doubt.
+// Returns the message IDs of both.
+std::vector<std::string> remove_deliveries_of_others(WebhookId id);
+
 } // namespace outbox::webhook

@@ -12,6 +12,7 @@ constexpr const char *find_delivery = R"sql(
     SELECT r.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, d.queued_at,
            concat(CASE WHEN d.dead THEN 'a call of outbox.resend() or outbox.discard_dead()'
                        WHEN w.state IN ('paused', 'disabled') THEN 'a call of outbox.resume_destination(), because the webhook is ' || w.state
+                       WHEN w.state = 'holding' THEN 'a decision about the tenant of the webhook'
                        WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
                        WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
                        ELSE 'its turn' END,

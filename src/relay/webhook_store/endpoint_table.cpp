@@ -43,17 +43,18 @@ std::vector<std::int64_t> load_policy(WebhookId id)
 State load_state(WebhookId id)
 {
     using Count = std::int64_t;
-    static pg::Query<Count, Count, Count, Count, Count, Count, WallTime, WallTime, WallTime, WallTime, Count, Count>
+    static pg::Query<Count, Count, Count, Count, Count, Count, WallTime, WallTime, WallTime, WallTime, Count, Count,
+                     WallTime>
         select(
             R"sql(
         SELECT last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-               CASE WHEN failing_since IS NOT NULL THEN outage_since END, filtered, deferred
+               CASE WHEN failing_since IS NOT NULL THEN outage_since END, filtered, deferred, held_at
           FROM outbox.webhook_state WHERE webhook_id = $1)sql");
     State state;
     if (const auto rows = select({id}); !rows.empty())
         std::tie(state.last_id, state.backlog, state.dead, state.delivered, state.failed, state.dropped,
                  state.failing_since, state.disabled_at, state.not_before, state.outage_since, state.filtered,
-                 state.deferred) = rows.front();
+                 state.deferred, state.held_at) = rows.front();
     if (state.deferred > 0)
         state.next_page = unused_page(id);
     if (state.backlog > 0)
@@ -71,6 +72,39 @@ void erase_endpoint(Router &router, WebhookId id)
         DELETE FROM outbox.webhook_deferred WHERE webhook_id = $1)sql");
     erase({id});
     router.remove(id);
+}
+
+void recount(WebhookId id)
+{
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_state
+           SET backlog = (SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead),
+               dead = (SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = $1 AND dead)
+         WHERE webhook_id = $1)sql");
+    update({id});
+}
+
+// The router decides only about new events. Stored deliveries may come from other options or from an old dump, so they
+// are screened once for each decision about the tenant, and that also ends a hold. While any are withheld, the webhook
+// sends nothing.
+void screen_deliveries(Scheduler &scheduler, Config &config, bool got_tenant_later, const pg::Value &screened_for)
+{
+    static pg::Query<> record(R"sql(
+        INSERT INTO outbox.webhook_state AS s (webhook_id, last_id, backlog, dead, delivered, failed, dropped, screened_for, held_at)
+        VALUES ($1, 0, 0, 0, 0, 0, 0, $2, CASE WHEN $3 THEN now() END)
+            ON CONFLICT (webhook_id) DO UPDATE SET screened_for = $2, held_at = CASE WHEN $3 THEN coalesce(s.held_at, now()) END)sql");
+    const bool is_undecided = config.options.is_undecided();
+    const pg::Value decision = is_undecided ? "no tenant" : got_tenant_later ? pg::Value("tenant") : std::nullopt;
+    if (decision == screened_for)
+        return;
+    if (got_tenant_later) {
+        for (const std::string &message_id : remove_deliveries_of_others(config.id))
+            scheduler.abandon(config.id, message_id);
+        recount(config.id);
+    }
+    const bool withholds = is_undecided && has_deliveries_of_tenants(config.id);
+    record({config.id, withholds ? pg::Value("nobody") : decision, withholds});
+    config.paused |= withholds;
 }
 
 void configure_endpoint(Router &router, Config config)
@@ -91,19 +125,33 @@ void configure_endpoint(Router &router, Config config)
 void load_endpoints(Router &router, const std::vector<WebhookId> &ids)
 {
     using Text = std::string;
-    static pg::Query<WebhookId, Text, Text, Text, Text, pg::Value, pg::Value, WallTime, bool, pg::Value> select(R"sql(
+    static pg::Query<WebhookId, Text, Text, Text, Text, pg::Value, pg::Value, WallTime, bool, pg::Value, bool,
+                     pg::Value>
+        select(R"sql(
         SELECT webhook_id, w.name, url, w.options, coalesce(secret_text, 'whsec_' || encode(secret, 'base64')),
-               encode(secret, 'hex'), encode(old_secret, 'hex'), old_secret_until, coalesce(paused OR restored, true), auth
-          FROM outbox.webhook AS w
+               encode(secret, 'hex'), encode(old_secret, 'hex'), old_secret_until, coalesce(paused OR restored, true), auth,
+               got_tenant_later, screened_for
+          FROM outbox.webhook AS w LEFT JOIN outbox.webhook_state USING (webhook_id)
           LEFT JOIN outbox.destination_state ON kind = 'webhook' AND id = webhook_id AND id = ANY ($1)
          WHERE webhook_id = ANY ($1) ORDER BY webhook_id)sql");
     std::set<WebhookId> dropped(ids.begin(), ids.end());
-    for (const auto &[id, name, url, json, secret, key, old_key, old_key_until, paused, auth] : select({ids})) {
+    for (const auto &[id, name, url, json, secret, key, old_key, old_key_until, paused, auth, got_tenant_later,
+                      screened_for] : select({ids})) {
         dropped.erase(id);
         Options options = options_of(json);
         auto credentials = make_credentials(id, auth_of(auth), options);
-        configure_endpoint(router, {id, name, encoded_url(pg::utf8(url)), std::move(options), pg::utf8(secret),
-                                    from_hex(key), from_hex(old_key), old_key_until, paused, std::move(credentials)});
+        Config config{id,
+                      name,
+                      encoded_url(pg::utf8(url)),
+                      std::move(options),
+                      pg::utf8(secret),
+                      from_hex(key),
+                      from_hex(old_key),
+                      old_key_until,
+                      paused,
+                      std::move(credentials)};
+        screen_deliveries(router.scheduler(), config, got_tenant_later, screened_for);
+        configure_endpoint(router, std::move(config));
     }
     for (const WebhookId id : dropped)
         erase_endpoint(router, id);
@@ -140,18 +188,18 @@ void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
 {
     static pg::Query<> upsert(R"sql(
         INSERT INTO outbox.webhook_state AS s (webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at,
-                                               not_before, outage_since, filtered, deferred, mostly_failing_since, policy, dropped_at)
+                                               not_before, outage_since, filtered, deferred, mostly_failing_since, policy, held_at, dropped_at)
         SELECT webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-               outage_since, filtered, deferred, mostly_failing_since, policy::bigint[], CASE WHEN dropped > 0 THEN now() END
-          FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)
+               outage_since, filtered, deferred, mostly_failing_since, policy::bigint[], held_at, CASE WHEN dropped > 0 THEN now() END
+          FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16)
                AS c (webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-                     outage_since, filtered, deferred, mostly_failing_since, policy)
+                     outage_since, filtered, deferred, mostly_failing_since, policy, held_at)
             ON CONFLICT (webhook_id) DO UPDATE
            SET last_id = excluded.last_id, backlog = excluded.backlog, dead = excluded.dead, delivered = excluded.delivered,
                failed = excluded.failed, dropped = excluded.dropped, failing_since = excluded.failing_since,
                disabled_at = excluded.disabled_at, not_before = excluded.not_before, outage_since = excluded.outage_since,
                filtered = excluded.filtered, deferred = excluded.deferred,
-               mostly_failing_since = excluded.mostly_failing_since, policy = excluded.policy,
+               mostly_failing_since = excluded.mostly_failing_since, policy = excluded.policy, held_at = excluded.held_at,
                dropped_at = CASE WHEN excluded.dropped > s.dropped THEN now() ELSE s.dropped_at END)sql");
     pg::Batch rows;
     for (const WebhookId id : changes.touched) {
@@ -160,7 +208,7 @@ void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
         rows.add(id, state.last_id, state.backlog, state.dead, state.delivered, state.failed, state.dropped,
                  state.failing_since, state.disabled_at, state.not_before, state.outage_since, state.filtered,
                  state.deferred, policy.mostly_fails() ? policy.arrears_since() : WallTime{},
-                 state.backlog > 0 ? pg::Value(pg::array_text(policy.save())) : std::nullopt);
+                 state.backlog > 0 ? pg::Value(pg::array_text(policy.save())) : std::nullopt, state.held_at);
     }
     rows.run(upsert);
 }
@@ -233,11 +281,6 @@ bool endpoints_changed()
 
 void load_changed_endpoints(Router &router)
 {
-    static pg::Query<> recount(R"sql(
-        UPDATE outbox.webhook_state
-           SET backlog = (SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead),
-               dead = (SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = $1 AND dead)
-         WHERE webhook_id = $1)sql");
     static pg::Query<> enable(R"sql(
         UPDATE outbox.webhook_state SET failing_since = NULL, disabled_at = NULL, not_before = NULL, delete_routes = NULL,
                dropped_at = CASE WHEN NOT $2 THEN dropped_at END
@@ -258,7 +301,7 @@ void load_changed_endpoints(Router &router)
         } else {
             schedule_resent(id);
         }
-        recount({id});
+        recount(id);
         ids.push_back(id);
     }
     if (!ids.empty())

@@ -187,7 +187,7 @@ def test_one_call_gives_every_node_the_destinations_secrets_and_grants(cluster, 
         pg.execute(statement)
     for node in pg, *cluster.workers:
         node.set(log_statement="all")
-    secret = create_webhook(pg, receiver, "w", headers={"key": "hunter2"})
+    secret = create_webhook(pg, receiver, "w", critical=True, headers={"key": "hunter2"})
     assert [problem for problem, _ in cluster.problems()] == ["node differs"] * 2
     assert "distribute_config" in refusal(pg, track())
     assert "Commit first" in refusal(pg, "SELECT outbox.pause_destination('webhook', 'w')", "SELECT outbox.distribute_config()")
@@ -241,7 +241,7 @@ def test_the_guide_runs_and_a_moved_shard_keeps_its_order_despite_a_backlog(make
     cluster = citus.Cluster(make_server)
     pg = cluster.coordinator
     cluster.follow_guide("Set up", **{"""create_relay('kafka', '{"server": "kafka", "routing_key": "app.{entity_type}"}')""":
-                                      f"create_webhook('w', '{receiver.url}')"})
+                                      f"""create_webhook('w', '{receiver.url}', '{{"critical": true}}')"""})
     cluster.follow_guide("Operate the nodes", **{"'relay', 'kafka'": "'webhook', 'w'"})
     cluster.follow_guide("Initiators and custom events")
     assert [(each.json["event_type"], each.json["entity_id"], each.json["initiator_id"]) for each in receiver.wait(3)] == [
@@ -259,7 +259,7 @@ def test_the_guide_runs_and_a_moved_shard_keeps_its_order_despite_a_backlog(make
     with pytest.raises(psycopg.Error, match="differ from the coordinator"):
         pg.execute("CALL rebalance_in_order()")
     receiver.answer = lambda request: 500 if request.path == "/down" else 200
-    create_webhook(pg, receiver, "down")
+    create_webhook(pg, receiver, "down", critical=True)
     pg.execute("""SELECT outbox.alter_webhook('w', '{"max_rate": 20}')""")
     cluster.distribute()
     receiver.requests.clear()

@@ -207,7 +207,7 @@ def test_the_trace_context_is_sent_unchanged_and_to_a_tenant_only_on_request(pg,
                 "asked": {"workspace_id": "w", "trace_headers": True},
                 "templates": {"header_templates": {name: f"{{headers.{name}}}" for name in TRACE}}}
     for name, options in webhooks.items():
-        create_webhook(pg, receiver, name, **options)
+        create_webhook(pg, receiver, name, critical=True, **options)
     with pg.connect() as session:
         for name, value in TRACE.items():
             session.execute("SELECT set_config(%s, %s, false)", (f"outbox_relay.{name}", value))

@@ -81,7 +81,8 @@ def test_a_transaction_that_commits_late_keeps_its_place_among_deferred_events(p
     assert first_arrivals(receiver.wait(5)) == in_order(1, 5)
 
 
-@pytest.mark.parametrize("options, status", [({"workspace_id": "w", "max_rate": 1}, 200), ({}, 410)], ids=["slow tenant", "dead"])
+@pytest.mark.parametrize("options, status", [({"workspace_id": "w", "max_rate": 1}, 200), ({"critical": True}, 410)],
+                         ids=["slow tenant", "dead"])
 def test_the_log_is_not_held_beyond_its_retention_and_the_loss_is_announced(pg, receiver, options, status):
     receiver.answer = lambda request: status
     create_webhook(pg, receiver, "a", max_backlog=2, event_types="t", **options)

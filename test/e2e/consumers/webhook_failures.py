@@ -233,7 +233,7 @@ def test_a_header_has_the_event_type_as_text(pg, receiver):
 def test_health_reports_a_late_backlog(pg, receiver, options, severity):
     receiver.answer = lambda request: hang
     create_webhook(pg, receiver, "a", timeout=60_000, **options)
-    pg.execute("SELECT outbox.emit('t', '{}', workspace_id => 'w')")
+    pg.execute("SELECT outbox.emit('t', '{}', workspace_id => %s)", (options.get("workspace_id"),))
     wait_webhook(pg, "a", "backlog = 1")
     assert (problems(pg), problems(pg, "0")) == ({}, {"webhook behind": severity})
     pg.execute("SELECT outbox.pause_destination('webhook', 'a')")

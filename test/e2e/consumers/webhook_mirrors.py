@@ -23,7 +23,7 @@ SCHEMA = """
 def pg(brokerless, receiver):
     brokerless.execute(SCHEMA)
     receiver.answer = lambda request: 400 if b"bad" == request.body else 200
-    create_webhook(brokerless, receiver, "w", mirror=True, transform="label", retry_schedule=[3600])
+    create_webhook(brokerless, receiver, "w", mirror=True, critical=True, transform="label", retry_schedule=[3600])
     return brokerless
 
 
@@ -175,7 +175,7 @@ def test_a_truncation_overtakes_a_failed_one_when_the_newest_is_skipped(brokerle
         RETURN CASE WHEN event ->> 'initiator_id' IS NULL THEN event ->> 'event_type' END""")
     pg.execute("""SELECT outbox.alter_rule('t', '{"initiator_id_setting": "app.mark"}')""")
     receiver.answer = lambda _: 400
-    create_webhook(pg, receiver, "w", mirror=True, transform="unless_marked", retry_schedule=[3600])
+    create_webhook(pg, receiver, "w", mirror=True, critical=True, transform="unless_marked", retry_schedule=[3600])
     write(pg, "TRUNCATE t", "failed = 1")
     receiver.answer = lambda _: 200
     write(pg, "TRUNCATE t; SET LOCAL app.mark = 'x'; TRUNCATE t; RESET app.mark; INSERT INTO t VALUES (1)",

@@ -44,7 +44,7 @@ def test_every_request_verifies_also_during_rotation(pg, receiver, note):
 def test_an_endpoint_gets_only_its_tenants_events_and_its_own_pings(pg, receiver):
     pg.execute(handlers.SCHEMA)
     handlers.create_relay(pg)
-    create_webhook(pg, receiver, "all", event_types="!skip")
+    create_webhook(pg, receiver, "all", critical=True, event_types="!skip")
     pg.execute("SELECT outbox.pause_destination('relay', 'outbox.webhooks'), outbox.emit('skip', '0', workspace_id => '1')")
     create_webhook(pg, receiver, "w", workspace_id=1)
     create_webhook(pg, receiver, "p", project_id="1")
@@ -180,7 +180,7 @@ def test_bad_input_is_refused_and_secrets_stay_hidden(pg, receiver):
             pg.execute("SELECT outbox.create_webhook('a', %s, %s)", (bad_url, json.dumps(options)))
     receiver.answer = lambda request: (410, {}, request.path.encode())
     secret = pg.value("SELECT outbox.create_webhook('a', %s, %s) ->> 'secret'", (url, '{"headers": {"A": "hunter2"}}'))
-    for statement in """alter_webhook('a', '{"workspace_id": "1"}')""", "drop_relay('outbox.webhooks')":
+    for statement in """alter_webhook('a', '{"workspace_id": ""}')""", "drop_relay('outbox.webhooks')":
         with pytest.raises(psycopg.errors.InvalidParameterValue):
             pg.execute(f"SELECT outbox.{statement}")
     emit(pg, 1)

@@ -32,10 +32,10 @@ def test_one_call_shows_the_events_of_a_row_at_every_destination(stage, receiver
     receiver.answer = lambda request: 400 if (request.path, request.json["event_type"]) == ("/picky", "issues.created") else 200
     for name, options in {"all": {}, "picky": {"retry_schedule": [1]}, "paused": {"workspace_id": "w"},
                           "deletions": {"event_types": "*.deleted"}, "other tenant": {"workspace_id": "x"}}.items():
-        create_webhook(pg, receiver, name.replace(" ", "-"), **options)
+        create_webhook(pg, receiver, name.replace(" ", "-"), critical="workspace_id" not in options, **options)
     pg.execute("SELECT outbox.pause_destination('webhook', 'paused')")
     pg.execute("INSERT INTO issues VALUES (7, 'w'); DELETE FROM issues; SELECT outbox.emit('t', '{}', 'issues', '8')")
-    create_webhook(pg, receiver, "too-late")
+    create_webhook(pg, receiver, "too-late", critical=True)
 
     expected = [("issues.created", *step) for step in [
         ("relay", "default", "processed"), ("relay", "audit", "dead"),

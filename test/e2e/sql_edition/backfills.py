@@ -61,7 +61,7 @@ def test_one_call_and_the_loop_give_the_extension_s_events(pg, ann, brokerless, 
         f"{call('track', name, rule)};"
         for name, (columns, row, rule) in SHAPES.items()) + "ALTER TABLE plain RENAME secret TO b; ALTER TABLE plain ADD later int"
     brokerless.execute(tables)
-    create_webhook(brokerless, receiver, "copy")
+    create_webhook(brokerless, receiver, "copy", critical=True)
     for done, name in enumerate(SHAPES, 1):
         brokerless.execute(call("backfill", name, {"webhook": "copy"}))
         wait_until(lambda: brokerless.value("SELECT count(*) FROM outbox.jobs WHERE state = 'done'") == done)

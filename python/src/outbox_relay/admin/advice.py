@@ -44,6 +44,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "pull paused": "Resume the pull, unless this database is a copy.",
     },
     "webhook": {
+        "webhook needs tenant": 'Set its option workspace_id or project_id, or "critical": true if it may see all tenants.',
         "webhook failures": "Fix the receiver. Then resume the webhook if it is disabled, and resend its dead letters.",
         "webhook behind": "Resume it, fix the receiver, or skip an event that blocks others. If it is slow, raise max_in_flight.",
         "webhook backlog high": "Resume it if it is paused, or fix the receiver. After a bulk write, this ends by itself.",
@@ -72,6 +73,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "restored from a backup": "If this server replaces the original, call outbox.resume_restored(). In a test copy, resume nothing.",
         "no puller": "Start the second server, or resume its pull. If it is lost, a new one will deliver the kept events.",
         "old kept events": "On the second server, check the pull's keep_for, the paused destinations and the dead letters.",
+        "role needed": "Set the option role again, as the detail says. The events wait until then.",
         "no worker slot": "Raise max_worker_processes, and restart the server.",
         "certificate expires": "Have a new client certificate issued. Give it to the webhook, or replace the broker's files.",
         "disk full": "Add disk space. A shorter outbox_relay.retention frees delivered events, but drops webhooks' deferred ones.",
@@ -92,6 +94,7 @@ DESTINATION_KINDS = ("relay", "inbox", "pull", "webhook")
 FOR_WEBHOOK_STATE = {
     "disabled": "It is disabled, because the receiver answered 410 or kept failing. Its events wait. Fix the receiver and resume.",
     "failing": "Its requests fail, and are retried automatically. Fix the receiver and retry, or skip an event that it rejects.",
+    "holding": 'It waits at an event with a tenant. Set its option workspace_id or project_id, or "critical": true for all.',
     "paused": "It is paused, and its events wait until you resume it.",
 }
 
