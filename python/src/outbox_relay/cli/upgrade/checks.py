@@ -89,8 +89,10 @@ CALLS = rf"""
                 ELSE EXISTS (SELECT FROM default_paths AS d WHERE d.path ~* '\moutbox\M')
                      OR NOT EXISTS (SELECT FROM pg_proc AS other WHERE other.proname = r.proname AND other.oid <> r.oid
                                     UNION ALL SELECT FROM pg_class WHERE relname = r.proname) END"""
+# The oldest releases lack these tables, so their rows come as a parameter.
+DESTINATIONS = "SELECT * FROM jsonb_to_recordset(%(destinations)s::jsonb) AS d (kind text, name text, options jsonb)"
 SHARED = {"members": MEMBERS, "removed": REMOVED_ROUTINES, "sources": SOURCES, "default_paths": DEFAULT_PATHS, "calls": CALLS,
-          "rules": rules.RULES, "secrets": rules.SECRETS}
+          "rules": rules.RULES, "secrets": rules.SECRETS, "destinations": DESTINATIONS}
 
 # A view depends on a function through its rule, which users do not know by name.
 DEPENDENTS = """
@@ -125,6 +127,24 @@ CREDENTIALS = """
               FROM pg_user_mapping JOIN pg_foreign_server AS s ON s.oid = umserver, pg_options_to_table(umoptions)
              WHERE option_name ~ '^credentials_'
                AND ('pg_foreign_data_wrapper'::regclass, srvfdw) IN (TABLE members)) AS s (source)"""
+ALTER = "format('SELECT outbox.alter_%%s(%%L, %%L) IS NOT NULL', kind, name, {})"
+TENANTS = f"""
+    SELECT format('webhook "%%s"', name), 'it waits at its first event with a tenant',
+           {ALTER.format("jsonb_build_object('critical', true)")}
+      FROM destinations
+     WHERE kind = 'webhook' AND coalesce(options ->> 'workspace_id', options ->> 'project_id') IS NULL
+       AND (options ->> 'critical')::boolean IS NOT TRUE
+       AND (EXISTS (SELECT FROM rules WHERE jsonb_strip_nulls(rule) ?| '{{workspace_id, project_id}}')
+            OR EXISTS (SELECT FROM destinations WHERE options ?| '{{workspace_id, project_id}}')
+            OR EXISTS (SELECT FROM outbox.event WHERE workspace_id IS NOT NULL OR project_id IS NOT NULL))"""
+ROLES = f"""
+    SELECT format('%%s "%%s"', kind, name), format('%%s runs as "%%s", but "%%s" owns it', function, runner.rolname, owner.rolname),
+           {ALTER.format("jsonb_build_object('role', runner.rolname)")}
+      FROM destinations CROSS JOIN coalesce(options ->> 'handler', options ->> 'transform') AS function
+      JOIN pg_roles AS runner ON runner.rolname = options ->> 'role' AND runner.rolsuper
+      JOIN pg_proc ON format('%%s.%%I', pronamespace::regnamespace, proname) = function
+                      AND oidvectortypes(proargtypes) = CASE WHEN options ? 'handler' THEN 'jsonb' ELSE 'jsonb, text' END
+      JOIN pg_roles AS owner ON owner.oid = proowner AND NOT owner.rolsuper"""
 
 # These concern the SQL edition too.
 OF_RULES = (
@@ -144,6 +164,14 @@ CHECKS = (
     Check("2.0", "deferrable keys",
           "2.0 merges each transaction's changes of a row in these tables, so that a copy loses no row. Each alter_rule() below "
           "keeps one event per change. Remove it unless your receivers need that.", rules.DEFERRABLE_KEYS),
+    Check("2.0", "tenants",
+          "These webhooks have no tenant, and do not say that they want all. Each alter_webhook() below keeps sending the "
+          "events of all tenants, and makes the webhook critical. For a customer's webhook, give it the workspace_id instead.",
+          TENANTS),
+    Check("2.0", "roles",
+          'The owner of these functions can become a superuser, so their destinations wait until "role" is set again. Each '
+          "call below keeps the superuser. Name the owner in it instead, if that role has the privileges that the function needs.",
+          ROLES),
     Check("2.0", "dependent objects",
           "These objects depend on a routine that 2.0 removes. The update fails until you change or drop them.", DEPENDENTS),
     Check("2.0", "routines",
@@ -207,10 +235,18 @@ def cron_jobs(server: Server, connection: Connection, lock_timeout: float) -> tu
         return [], f'database "{home}" cannot be read: {failure.args[0]}'
 
 
+def destinations_in(connection: Connection) -> list[Row]:
+    tables = query(connection, """SELECT relname FROM pg_class
+                                   WHERE relnamespace = 'outbox'::regnamespace AND relname IN ('relay', 'inbox', 'webhook')""")
+    return [row for table in tables for row in query(
+        connection, f"SELECT %(kind)s::text AS kind, name, options - 'headers' AS options FROM outbox.{table['relname']}",
+        kind=table["relname"])]
+
+
 def items_of(checks: Iterable[Check], connection: Connection, jobs: list[Row], jobs_error: str | None) -> list[Row]:
     shared = ", ".join(f"{name} AS ({sql})" for name, sql in SHARED.items())
     values = {"removed": json.dumps(REMOVED), "jobs": json.dumps(jobs, ensure_ascii=False), "jobs_error": jobs_error,
-              "rules": rules.as_json(connection)}
+              "rules": rules.as_json(connection), "destinations": json.dumps(destinations_in(connection), ensure_ascii=False)}
     return [{"check": check.name} | item for check in checks for item in query(
         connection, f"WITH {shared} SELECT * FROM ({check.query}) AS item (object, advice, keep) ORDER BY 1, 2", **values)]
 

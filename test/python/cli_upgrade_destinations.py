@@ -1,0 +1,74 @@
+"""After the update or a restore, unsafe destinations wait. `upgrade --check` lists them, and prints the calls that keep them."""
+
+import pytest
+
+from harness import releases
+from harness.receiver import alter_webhook, create_webhook, wait_webhook
+from harness.waiting import wait_until
+
+FUNCTIONS = """CREATE TABLE calls (role name); GRANT INSERT ON calls TO app;
+    CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS 'INSERT INTO public.calls VALUES (current_user)';
+    CREATE FUNCTION shape(jsonb, text) RETURNS jsonb RETURN $1"""
+DESTINATIONS = """
+    SELECT outbox.create_relay('audit', '{"handler": "handle"}'), outbox.create_inbox('in', '{"queue": "q", "handler": "handle"}'),
+           outbox.create_webhook('shaped', 'http://127.0.0.1:1', '{"transform": "shape", "workspace_id": 9}');
+    ALTER FUNCTION handle OWNER TO app; ALTER FUNCTION shape OWNER TO app"""
+EMIT = "SELECT outbox.emit('e', to_jsonb(n), 'thing', 'key', workspace_id => mod(n, 2)::text) FROM generate_series(1, 4) AS n"
+WAITING = """SELECT problem, kind, name FROM outbox.destination_status()
+              WHERE problem IN ('role needed', 'webhook needs tenant') ORDER BY 1, 2, 3"""
+LACK_ROLE = [("role needed", "inbox", "in"), ("role needed", "relay", "audit"), ("role needed", "webhook", "shaped")]
+
+
+def check(pg, command):
+    command.use(pg)
+    result, = command.json("upgrade", "--check", code=7)
+    assert [(item["check"], item["object"]) for item in result["items"]] == [
+        ("tenants", 'webhook "customer"'), ("roles", 'inbox "in"'), ("roles", 'relay "audit"'), ("roles", 'webhook "shaped"')]
+    return result["sql"]
+
+
+def test_the_printed_transaction_keeps_each_destination(make_server, command, receiver):
+    pg = releases.install_catalog(make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start(), releases.LATEST)
+    with releases.as_released(pg) as session:
+        session.execute(f"CREATE ROLE app; {FUNCTIONS}; {DESTINATIONS}")
+        session.execute("""SELECT outbox.create_webhook('customer', %s), outbox.create_webhook('own', %s, '{"critical": true}')""",
+                        (f"{receiver.url}/customer", receiver.url))
+    pg.execute(EMIT)
+    pg.psql("-c", check(pg, command))
+    receiver.wait(4, "/customer")
+    wait_until(lambda: pg.execute("TABLE calls") == [("postgres",)] * 4)
+    pg.execute("CREATE DATABASE restored")
+    pg.run_client("pg_dump", "-f", pg.directory / "dump.sql")
+    pg.psql("-f", pg.directory / "dump.sql", dbname="restored")
+    assert pg.execute(WAITING) == pg.execute(WAITING, dbname="restored") == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("way", ["update", "dump"])
+def test_the_destinations_and_the_backlog_of_1_6_wait(make_server, command, receiver, way):
+    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1")
+    current, pg.bin = pg.bin, releases.programs("1.6")
+    pg.start().execute(f"CREATE EXTENSION outbox_relay; CREATE ROLE app; {FUNCTIONS}; {DESTINATIONS}")
+    create_webhook(pg, receiver, "customer")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'customer'), outbox.pause_destination('relay', 'audit')")
+    pg.execute(EMIT)
+    wait_webhook(pg, "customer", "backlog = 4")
+    check(pg, command)
+    pg.run_client("pg_dump", "-f", pg.directory / "dump.sql")
+    pg.bin = current
+    releases.update(pg.restart())
+    if way == "dump":
+        dump, pg = pg.directory / "dump.sql", make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
+        pg.psql("-c", "CREATE ROLE app", "-f", dump)
+
+    pg.execute("SELECT outbox.resume_destination('webhook', 'customer'), outbox.resume_destination('relay', 'audit')")
+    pg.execute("SELECT outbox.emit('e', '5', 'thing', 'key', workspace_id => '1')")
+    wait_until(lambda: pg.execute(WAITING) == [*LACK_ROLE, ("webhook needs tenant", "webhook", "customer")])
+    wait_webhook(pg, "customer", "backlog = 5")
+    assert receiver.requests == pg.execute("TABLE calls") == []
+    assert pg.value("SELECT options ->> 'role' FROM outbox.relay WHERE name = 'audit'") == "postgres"
+
+    alter_webhook(pg, "customer", workspace_id=1)
+    pg.execute("""SELECT outbox.alter_relay('audit', '{"role": "app"}')""")
+    assert [request.json["payload"] for request in receiver.wait(3)] == [1, 3, 5]
+    wait_until(lambda: pg.execute("TABLE calls") == [("app",)] * (5 if way == "update" else 1))
