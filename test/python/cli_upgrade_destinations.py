@@ -72,3 +72,33 @@ def test_the_destinations_and_the_backlog_of_1_6_wait(make_server, command, rece
     pg.execute("""SELECT outbox.alter_relay('audit', '{"role": "app"}')""")
     assert [request.json["payload"] for request in receiver.wait(3)] == [1, 3, 5]
     wait_until(lambda: pg.execute("TABLE calls") == [("app",)] * (5 if way == "update" else 1))
+
+
+@pytest.mark.long
+def test_each_default_that_has_delivered_goes_on_and_an_unused_one_is_listed(make_server, command, broker):
+    def stats(column, dbname):
+        return pg.value(f"SELECT {column} FROM outbox.stats()", dbname=dbname)
+
+    broker.declare("shared.all")
+    pg = make_server(outbox_relay__amqp_url=broker.url())
+    current, pg.bin = pg.bin, releases.programs("1.6")
+    pg.start()
+    used = "postgres", "second"
+    for name in "second", "unused":
+        pg.execute(f"CREATE DATABASE {name}")
+    for name in *used, "unused":
+        pg.execute("CREATE EXTENSION outbox_relay" + f"; {EMIT}" * (name in used), dbname=name)
+    wait_until(lambda: all(stats("confirmed", name) == 4 and pg.execute("TABLE outbox.progress", dbname=name) for name in used))
+    command.use(pg)
+    results = command.json("upgrade", "--check", "--all", code=7)
+    assert [(result["database"], item["check"]) for result in results for item in result["items"]] == [("unused", "exchange")]
+
+    pg.stop()
+    pg.bin = current
+    pg.start()
+    for name in "second", "postgres", "unused":
+        pg.execute("ALTER EXTENSION outbox_relay UPDATE", dbname=name)
+        pg.execute(EMIT, dbname=name)
+        wait_until(lambda dbname=name: stats("state = 'unconfigured' OR backlog = 0", dbname))
+    assert [stats("backlog", name) for name in (*used, "unused")] == [0, 0, 4]
+    broker.delete(queues=["shared.all"], exchanges=["outbox"])

@@ -4,7 +4,6 @@ import time
 
 import pytest
 
-from harness import releases
 from harness.waiting import wait_until
 
 EMIT = "SELECT outbox.emit('from.a.test', '{}')"
@@ -61,25 +60,3 @@ def test_a_partial_dump_waits_even_if_production_names_the_exchange_and_goes_on_
     pg.execute("DROP DATABASE data WITH (FORCE)")
     pg.execute("SELECT outbox.drop_relay('default')")
     wait_until(lambda: confirmed(pg, "schema") == 1)
-
-
-@pytest.mark.long
-def test_each_default_that_has_delivered_goes_on_after_the_update(make_server, broker):
-    broker.declare("shared.all")
-    pg = make_server(outbox_relay__amqp_url=broker.url())
-    current, pg.bin = pg.bin, releases.programs("1.6")
-    pg.start()
-    for name in "postgres", "second", "unused":
-        if name != "postgres":
-            pg.execute(f"CREATE DATABASE {name}")
-        pg.execute("CREATE EXTENSION outbox_relay" + ("" if name == "unused" else f"; {EMIT}"), dbname=name)
-    wait_until(lambda: confirmed(pg, "postgres") == confirmed(pg, "second") == 1)
-    pg.stop()
-    pg.bin = current
-    pg.start()
-    for name in "postgres", "second", "unused":
-        pg.execute(f"ALTER EXTENSION outbox_relay UPDATE; {EMIT}", dbname=name)
-        wait_until(lambda dbname=name: pg.value("SELECT state FROM outbox.stats()", dbname=dbname) != "stopped")
-    wait_until(lambda: all(pg.value("SELECT backlog = 0 FROM outbox.stats()", dbname=name) for name in ("postgres", "second")))
-    assert pg.value(SHARED, dbname="unused") == "failing"
-    broker.delete(queues=["shared.all"], exchanges=["outbox"])

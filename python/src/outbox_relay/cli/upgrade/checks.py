@@ -145,6 +145,17 @@ ROLES = f"""
       JOIN pg_proc ON format('%%s.%%I', pronamespace::regnamespace, proname) = function
                       AND oidvectortypes(proargtypes) = CASE WHEN options ? 'handler' THEN 'jsonb' ELSE 'jsonb, text' END
       JOIN pg_roles AS owner ON owner.oid = proowner AND NOT owner.rolsuper"""
+# Only the lane of another database shows from here that it may use the exchange.
+EXCHANGE = """
+    SELECT 'relay "default"', format('it waits if database "%%s" publishes to the exchange "outbox"', min(datname)),
+           $$SELECT outbox.alter_relay('default', '{"exchange": "outbox"}') IS NOT NULL$$
+      FROM pg_stat_activity
+     WHERE backend_type = 'outbox_relay lane' AND datname <> current_database()
+       AND EXISTS (SELECT FROM pg_settings WHERE name = 'outbox_relay.amqp_url' AND setting <> '')
+       AND NOT EXISTS (SELECT FROM outbox.dropped_default)
+       AND NOT EXISTS (SELECT FROM outbox.relay WHERE name = 'default' AND (
+               options ?| '{exchange, task, server, handler, consumer}' OR relay_id IN (SELECT relay_id FROM outbox.progress)))
+    HAVING count(*) > 0"""
 
 # These concern the SQL edition too.
 OF_RULES = (
@@ -172,6 +183,9 @@ CHECKS = (
           'The owner of these functions can become a superuser, so their destinations wait until "role" is set again. Each '
           "call below keeps the superuser. Name the owner in it instead, if that role has the privileges that the function needs.",
           ROLES),
+    Check("2.0", "exchange",
+          "This relay has delivered nothing, and names no exchange. The call below lets it share the exchange. In a test "
+          "database, remove that call.", EXCHANGE),
     Check("2.0", "dependent objects",
           "These objects depend on a routine that 2.0 removes. The update fails until you change or drop them.", DEPENDENTS),
     Check("2.0", "routines",
