@@ -123,7 +123,8 @@ CREATE OR REPLACE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SE
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT 'degraded', 'no keeper', NULL, NULL::smallint,
            'no lane is started in this database: see outbox_relay.databases, outbox_relay.max_lanes and the server''s log'
-     WHERE NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM outbox.workers() WHERE kind = 'keeper' AND NOT failed)
+     WHERE NOT pg_is_in_recovery() AND current_setting('outbox_relay.restore_mark') <> '-1'
+       AND NOT EXISTS (SELECT FROM outbox.workers() WHERE kind = 'keeper' AND NOT failed)
     UNION ALL
     -- Short waits are normal while workers take turns.
     SELECT CASE WHEN max(waited) > max_delay THEN 'failing' ELSE 'degraded' END, 'no worker slot', NULL, NULL,

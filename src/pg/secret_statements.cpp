@@ -17,9 +17,15 @@ std::optional<TimestampTz> hidden_statement; // its start
 // A migration may send many statements as one text. Any of them can then fail before the one with the secret has run.
 bool may_have_secret(const char *text)
 {
-    constexpr std::array names{"create_webhook", "alter_webhook",         "apply_config",
-                               "archive_to",     "outbox_relay.amqp_url", "outbox_relay.webhook_proxy",
-                               "user mapping"};
+    constexpr std::array names{"create_webhook",
+                               "alter_webhook",
+                               "apply_config",
+                               "archive_to",
+                               "outbox_relay.amqp_url",
+                               "outbox_relay.webhook_proxy",
+                               "user mapping",
+                               "amqp://",
+                               "amqps://"};
     return text != nullptr &&
            std::ranges::any_of(names, [&](const char *name) { return strcasestr(text, name) != nullptr; });
 }

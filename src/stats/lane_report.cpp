@@ -16,7 +16,7 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
                lanes = 1 AND NOT s.options ?| '{event_types, entities, initiator_types}' AS takes_all,
                CASE WHEN s.paused OR restored THEN 'paused' WHEN lanes <> wanted THEN 'draining' END AS resting,
                CASE WHEN log_id <> (SELECT log_id FROM outbox.installation)
-                    THEN 'came with a dump or a copied database: outbox.resume_destination() lets it relay'
+                    THEN 'came with a dump or a copied database: call outbox.resume_destination() only if this one replaces the original'
                     WHEN s.paused THEN concat_ws(': ', 'by ' || paused_by, s.pause_reason)
                     WHEN restored THEN 'restored or copied with its server: call outbox.resume_restored() if that replaces the original'
                     WHEN lanes <> wanted THEN format('changing from %s to %s lanes', lanes, wanted) END AS detail,

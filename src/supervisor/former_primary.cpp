@@ -12,7 +12,6 @@
 
 extern "C" {
 #include "access/xlog.h"
-#include "access/xlogrecovery.h"
 #include "storage/latch.h"
 }
 
@@ -25,6 +24,7 @@ using transport::SqlConnection;
 
 constexpr std::chrono::minutes rivalry_time{1};
 constexpr std::chrono::seconds answer_time{5};
+constexpr std::chrono::seconds restart_time{5}; // a primary that has answered may be away for this long
 
 // Calls `step` whenever the socket is ready for what it wants, until it wants nothing.
 void drive(const SqlConnection &connection, steady_clock::time_point deadline, const auto &step)
@@ -75,29 +75,42 @@ void require_former_primary(const std::string &upstream)
         throw std::runtime_error("it is this server");
 }
 
+bool is_former_primary(const std::string &upstream)
+try {
+    require_former_primary(upstream);
+    return true;
+} catch (const std::exception &) {
+    return false;
+}
+
+bool outlives_promotion(const std::string &upstream)
+{
+    if (upstream.empty() || !is_former_primary(upstream))
+        return false;
+    pg::warn("outbox_relay: holding all events because the former primary is still running",
+             "Stop that server. If it runs for another minute, this one pauses as a copy.");
+    const auto deadline = steady_clock::now() + rivalry_time;
+    for (auto answered_at = steady_clock::now(); answered_at < deadline;) {
+        relay::wait_for_latch(steady_clock::now() + std::chrono::seconds(1), relay::Wait::retry);
+        if (is_former_primary(upstream))
+            answered_at = steady_clock::now();
+        else if (relay::stop_requested() || steady_clock::now() - answered_at > restart_time)
+            return false;
+        if (!pg::settings::pause_restored)
+            return false;
+    }
+    return true;
+}
+
 } // namespace
 
 void judge_promotion()
 {
     if (!worker::is_promotion_undecided())
         return;
-    const std::string upstream = PrimaryConnInfo;
-    const auto deadline = steady_clock::now() + rivalry_time;
-    bool is_copy = !upstream.empty();
-    for (int answers = 0; is_copy && pg::settings::pause_restored && steady_clock::now() < deadline; ++answers) {
-        try {
-            require_former_primary(upstream);
-        } catch (const std::exception &) {
-            is_copy = false;
-            break;
-        }
-        if (answers == 0)
-            pg::warn("outbox_relay: holding all events because the former primary is still running",
-                     "Stop that server. If it runs for another minute, this one pauses as a copy.");
-        relay::wait_for_latch(steady_clock::now() + std::chrono::seconds(1), relay::Wait::retry);
-    }
+    const bool is_copy = pg::settings::pause_restored && outlives_promotion(worker::former_upstream());
     if (!relay::stop_requested())
-        worker::decide_promotion(is_copy && pg::settings::pause_restored);
+        worker::decide_promotion(is_copy);
 }
 
 } // namespace outbox::supervisor

@@ -240,7 +240,8 @@ void Keeper::warn_of_foreign_relay(const Relay &relay)
                 errmsg("outbox_relay: %s \"%s\" is paused because it was restored from a dump or copied from "
                        "another database",
                        relay.noun(), relay.name.c_str()),
-                errdetail("%s", detail), errhint("Use outbox.resume_destination() to %s this database.", purpose));
+                errdetail("%s", detail),
+                errhint("If this database replaces the original, use outbox.resume_destination() to %s it.", purpose));
     });
 }
 

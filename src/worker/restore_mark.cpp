@@ -10,10 +10,12 @@
 
 extern "C" {
 #include "access/xlog.h"
+#include "access/xlogrecovery.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
+#include "utils/memutils.h"
 }
 
 namespace outbox::worker {
@@ -44,6 +46,7 @@ struct SharedMark {
 };
 static_assert(std::atomic<Mark>::is_always_lock_free);
 SharedMark *shared_mark = nullptr;
+const char *first_upstream = nullptr; // it may have a password, so no file keeps it
 
 // The file identity_path contains its own identity, so a copy of it does not match. Containers change the number of a
 // device, which is therefore left out.
@@ -193,6 +196,8 @@ void find_restore_mark()
     static bool ignores_rivals = false;
     if (IsUnderPostmaster)
         return;
+    if (first_upstream == nullptr)
+        first_upstream = MemoryContextStrdup(TopMemoryContext, PrimaryConnInfo);
     const auto known = read_file<Mark>(mark_path);
     const auto identity = read_file<Identity>(identity_path);
     const bool is_copied = is_other_file(identity, identity_of(identity_path));
@@ -227,6 +232,11 @@ void remember_data_directory()
 bool is_promotion_undecided()
 {
     return shared_mark->mark.load().evidence == Evidence::undecided;
+}
+
+std::string former_upstream()
+{
+    return *PrimaryConnInfo != '\0' || first_upstream == nullptr ? PrimaryConnInfo : first_upstream;
 }
 
 void decide_promotion(bool is_copy)

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
 
 namespace outbox::pg {
 struct SharedArea;
@@ -35,6 +36,8 @@ void remember_data_directory();
 
 // The rest throws pg::Error.
 bool is_promotion_undecided();
+// primary_conninfo, or what it was when the server started: whoever promotes a standby may remove it first.
+std::string former_upstream();
 void decide_promotion(bool is_copy);
 
 // From now on, no rival for a lease makes this server a copy.

@@ -69,8 +69,8 @@ def promote_beside_the_primary(load):
     load.writers.pause()
     end = load.pg.value("SELECT pg_current_wal_flush_lsn()::text")
     wait_until(lambda: standby.value("SELECT pg_last_wal_replay_lsn() >= %s::pg_lsn", (end,)), 30, "the standby has all of it")
-    standby.set(primary_conninfo=None)
-    wait_until(lambda: not standby.value("SHOW primary_conninfo"))
+    standby.set(primary_conninfo=f"host={standby.directory} port=1")
+    wait_until(lambda: standby.value("SHOW primary_conninfo").endswith("port=1"))
     standby.execute("SELECT pg_promote()")
     old, load.pg = load.pg, standby
     load.writers.pg = standby

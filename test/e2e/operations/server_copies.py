@@ -83,7 +83,7 @@ def test_a_failover_pauses_nothing_when_the_former_address(pg, standby, make_ser
 
 
 def test_a_promoted_standby_waits_only_until_its_primary_is_stopped(pg, standby, receiver):
-    standby.execute("""SELECT pg_promote()""")
+    standby.execute("SELECT pg_promote()")
     receiver.requests = []
     # None of this may turn the wait into a pause.
     standby.execute("""SELECT outbox.create_relay('app', '{"consumer": "postgres"}'), outbox.resume_destination('webhook', 'w')""")
@@ -91,7 +91,8 @@ def test_a_promoted_standby_waits_only_until_its_primary_is_stopped(pg, standby,
     for restarts in 1, 2:
         wait_until(lambda count=restarts: standby.log_text().count("holding all events") == count)
         assert standby.execute("SELECT * FROM outbox.receive('app', wait => '0')") == [] and receiver.requests == []
-        assert standby.value(PROBLEM) == "degraded"
+        assert standby.execute("SELECT severity, problem FROM outbox.problems() WHERE relay IS NULL") == [
+            ("degraded", "restored from a backup")]
         with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
             standby.resume_restored()
         if restarts == 1:
@@ -146,7 +147,12 @@ def test_a_standby_that_is_promoted_beside_its_primary_sends_nothing_until_the_r
     pg.execute("CALL outbox.drain_destination('webhook', 'w')")
     pg.execute("CREATE TABLE replicated ()")
     wait_until(lambda: standby.value("SELECT to_regclass('replicated')"))
+    follow(standby, "")
     standby.execute("SELECT pg_promote()")
+    wait_until(lambda: "holding all events" in standby.log_text())
+    pg.stop()
+    time.sleep(2)
+    pg.start()
     assert_paused_until_the_resume(standby, receiver, "former primary was still running")
 
 

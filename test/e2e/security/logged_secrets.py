@@ -37,6 +37,7 @@ def failing_calls():
     yield "SELECT outbox.alter_webhook('a', %s)", (json.dumps({"secret": "hunter2-next", "overlap": "soon"}),)
     yield "SELECT outbox.track('pg_class'), outbox.create_webhook('b', %s)", (URL,)
     yield "SELECT outbox.archive_to(%s)", (json.dumps({"command": "upload hunter2", "other": 1}),)
+    yield "SELECT outbox.create_relay('r', %s)", ('{"url": "amqp://a:hunter2@127.0.0.1"}',)
     yield "SELECT subscribe(%s)", (URL,)
     yield "SELECT move(%s)", (URL,)
     for config in ({"hooks": GOOD}, {"webhooks": {"a": GOOD | {"old_secret": "hunter2", "old_secret_until": "never"}}},
