@@ -7,8 +7,11 @@
 #include "capture/schema/contract.hpp"
 #include "capture/catalog/own_commands.hpp"
 #include "pg/attempt.hpp"
+#include "pg/before_commit.hpp"
+#include "pg/transaction_list.hpp"
 
 extern "C" {
+#include "access/relation.h"
 #include "catalog/pg_trigger.h"
 #include "commands/trigger.h"
 #include "utils/builtins.h"
@@ -20,7 +23,7 @@ namespace outbox::capture {
 
 namespace {
 
-// A stored rule has its search_path filled in, so its copy would publish the data of the original's schema.
+// A path that names a schema may be meant so. But a dump of an earlier release names the schema that it was made from.
 bool warn_of_other_schema(const Rule &rule, Relation table)
 {
     const Oid original = rule.has_sql() ? namesake_in_path(rule, table) : InvalidOid;
@@ -33,6 +36,30 @@ bool warn_of_other_schema(const Rule &rule, Relation table)
             errhint(R"(To use the table's own schema, run SELECT outbox.alter_rule(%s, '{"search_path": null}').)",
                     quote_literal_cstr(name)));
     return true;
+}
+
+void warn_if_broken(const Trigger &trigger, Relation table)
+{
+    if (const ErrorData *error = error_of_first_write(trigger, table))
+        ereport(WARNING,
+                errmsg("rule of trigger \"%s\" on table %s does not work: %s", trigger.tgname, qualified_name(table),
+                       error->message),
+                errhint("%s", error->hint != nullptr ? error->hint : "Correct it before the table is written to."));
+}
+
+// A tool may copy the triggers of a list's table after that of the rule.
+pg::TransactionList<Oid> tables_with_lists;
+
+void warn_of_broken_lists()
+{
+    for (int i = 0; i < tables_with_lists.size(); i++)
+        if (Relation table = try_relation_open(tables_with_lists.at(i), AccessShareLock)) {
+            ListCell *cell = nullptr;
+            foreach (cell, rules_of(RelationGetRelid(table)))
+                if (const auto &stored = *static_cast<StoredRule *>(lfirst(cell)); !stored.rule.lists.empty())
+                    warn_if_broken(stored.trigger, table);
+            relation_close(table, NoLock);
+        }
 }
 
 } // namespace
@@ -57,11 +84,10 @@ void advise_on_trigger(const Trigger &trigger, Relation table)
     // trigger before something that its rule needs.
     if (in_own_command || !check_function_bodies)
         return;
-    if (const ErrorData *error = error_of_first_write(trigger, table))
-        ereport(WARNING,
-                errmsg("rule of trigger \"%s\" on table %s does not work: %s", trigger.tgname, qualified_name(table),
-                       error->message),
-                errhint("%s", error->hint != nullptr ? error->hint : "Correct it before the table is written to."));
+    if (rule.lists.empty())
+        return warn_if_broken(trigger, table);
+    tables_with_lists.add(RelationGetRelid(table));
+    pg::before_commit(warn_of_broken_lists);
 }
 
 } // namespace outbox::capture

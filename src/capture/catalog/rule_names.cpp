@@ -78,9 +78,7 @@ List *fixed_schemas(const Rule &rule)
 
 bool path_may_find(const Rule &rule, const char *schema, const char *name)
 {
-    if (rule.search_path.count > 0
-            ? names_schema(rule, schema)
-            : !OidIsValid(rule.table) || get_rel_namespace(rule.table) == get_namespace_oid(schema, true))
+    if (names_schema(rule, schema))
         return true;
     // An implicit schema comes last, so a tenant's own table hides a table of the same name there, but not a function.
     const bool is_relation = OidIsValid(get_relname_relid(name, get_namespace_oid(schema, true)));

@@ -3,6 +3,7 @@
 #include "capture/catalog/rule_names.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/hypertable.hpp"
+#include "capture/rule/search_path.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
 #include "pg/extension.hpp"
@@ -105,6 +106,9 @@ List *rules_of(Oid table)
                              return; // it never worked
                          stored->rule.table = form.tgrelid;
                          stored->rule.owner = pg::table_owner(form.tgrelid);
+                         const bool has_path = stored->rule.search_path.given;
+                         complete_search_path(&stored->rule, get_rel_namespace(form.tgrelid));
+                         stored->rule.search_path.given = has_path;
                          rules = lappend(rules, stored);
                      });
     return rules;
@@ -152,7 +156,7 @@ std::span<const RuleText> all_rule_texts()
 void store_rule(const StoredRule &stored)
 {
     pg::require_current_catalog();
-    const char *json = JsonbToCString(nullptr, &rule_to_jsonb(stored.rule, true)->root, 0);
+    const char *json = JsonbToCString(nullptr, &rule_to_jsonb(with_relative_path(stored.rule), true)->root, 0);
     Datum arguments = PointerGetDatum(cstring_to_text_with_len(json, static_cast<int>(strlen(json)) + 1));
     // This mode blocks trigger DDL but no writers, which may be waiting for the table that the caller alters.
     LockRelationOid(stored.rule.table, RowExclusiveLock);

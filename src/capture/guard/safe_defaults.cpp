@@ -2,6 +2,7 @@
 
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/schema_history.hpp"
+#include "capture/rule/search_path.hpp"
 #include "capture/rule/secret_columns.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/schema/contract.hpp"
@@ -61,6 +62,13 @@ bool coalesce_deferrable_key(StoredRule *stored)
     return true;
 }
 
+// store_rule() removes that name.
+bool names_own_schema(const StoredRule &stored)
+{
+    return stored.rule.has_sql() &&
+           names_schema(parse_trigger_rule(stored.trigger), get_namespace_name(get_rel_namespace(stored.rule.table)));
+}
+
 } // namespace
 
 bool hide_secrets(StoredRule *stored, const Value &added)
@@ -86,6 +94,7 @@ void store_safe_defaults(Oid table)
     foreach (cell, rules_of(table)) {
         auto *stored = static_cast<StoredRule *>(lfirst(cell));
         bool has_changed = hide_secrets(stored, {});
+        has_changed |= names_own_schema(*stored);
         has_changed |= fire_on_updates(stored);
         has_changed |= coalesce_deferrable_key(stored);
         if (has_changed)

@@ -81,7 +81,6 @@ List *relations_named_by(Rule rule)
     RelationFinder finder;
     const int expressions = rule.condition.count + rule.variant.count + rule.enrich.count;
     const ErrorData *error = pg::attempt([&] {
-        complete_search_path(&rule, get_rel_namespace(rule.table));
         const pg::Caller caller = enter_rule_context(rule.owner, rule.search_path.text());
         for_each_sql(rule, [&](int number, const char *sql) {
             ListCell *cell = nullptr;

@@ -1,6 +1,7 @@
 #include "capture/lists/list_table.hpp"
 
 #include "capture/rule/rule_context.hpp"
+#include "capture/rule/search_path.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/extension.hpp"
 
@@ -27,9 +28,10 @@ RangeVar *name_of_list_table(const ListRule &list)
 Oid find_list_table(const Rule &rule, const ListRule &list, LOCKMODE mode)
 {
     const RangeVar *name = name_of_list_table(list);
-    const pg::Caller context = enter_rule_context(
-        rule.owner, rule.search_path.count > 0 ? rule.search_path.text()
-                                               : quote_identifier(get_namespace_name(get_rel_namespace(rule.table))));
+    const char *schema = get_namespace_name(get_rel_namespace(rule.table));
+    if (schema == nullptr) // another session has dropped the table
+        return InvalidOid;
+    const pg::Caller context = enter_rule_context(rule.owner, absolute_path(rule, schema));
     const Oid table = RangeVarGetRelid(name, mode, true);
     pg::leave_user_code(context);
     return table;

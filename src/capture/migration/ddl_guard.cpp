@@ -333,6 +333,7 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         forget_settled_losses();
     } else {
         List *changes = altered_objects(call->parsetree);
+        keep_path_of_moved_table(call->parsetree, changes);
         guard(changes);
         guard_former_names(call->parsetree, changes);
         guard_renamed_schema(call->parsetree);

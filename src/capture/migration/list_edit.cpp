@@ -48,7 +48,6 @@ void rename_in_condition(const Rule &rule, const ListRule &list, const SchemaCha
     if (list.condition.count == 0 || change.new_name == nullptr)
         return;
     Rule condition = condition_rule(rule, list, change.object);
-    complete_search_path(&condition, get_rel_namespace(rule.table));
     Relation table = table_open(change.object, AccessShareLock);
     while (rename_at_error(&condition, pg::attempt([&] { (void)compile_condition(condition, table); }), change)) {
     }

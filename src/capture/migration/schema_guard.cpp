@@ -3,10 +3,16 @@
 #include "capture/catalog/ddl_report.hpp"
 #include "capture/migration/list_edit.hpp"
 #include "capture/catalog/rule_lookup.hpp"
+#include "capture/catalog/rule_names.hpp"
+#include "capture/catalog/schema_change.hpp"
+#include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/search_path.hpp"
+#include "pg/pending_update.hpp"
 
 extern "C" {
+#include "catalog/namespace.h"
 #include "nodes/parsenodes.h"
+#include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 }
 
@@ -21,18 +27,45 @@ List *rules_naming_schema(const char *schema)
     return lookup.rules();
 }
 
+void refuse_schema_change(const char *verb, const char *schema, const StoredRule &stored, const char *detail)
+{
+    ereport(ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+            errmsg("cannot %s schema \"%s\" because the rule of table \"%s\" depends on it", verb, schema,
+                   get_rel_name(stored.rule.table)),
+            errdetail("%s", detail), errhint("%s", hint_for(stored)));
+}
+
 void check_schema(const char *verb, const char *schema)
 {
     ListCell *cell = nullptr;
     foreach (cell, rules_naming_schema(schema)) {
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
         if (stored.rule.has_sql() && names_schema(stored.rule, schema))
-            ereport(
-                ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-                errmsg("cannot %s schema \"%s\" because the rule of table \"%s\" depends on it", verb, schema,
-                       get_rel_name(stored.rule.table)),
-                errdetail("The schema is in the \"search_path\" of the rule of trigger \"%s\".", stored.trigger.tgname),
-                errhint("%s", hint_for(stored)));
+            refuse_schema_change(
+                verb, schema, stored,
+                psprintf(R"(The schema is in the "search_path" of the rule of trigger "%s".)", stored.trigger.tgname));
+    }
+}
+
+// The rules of the schema's own tables follow it, unless their SQL has its name. The lock waits for the transactions
+// whose pending events would still look for the old name.
+void follow_own_schema(const RenameStmt &rename)
+{
+    const Oid schema = get_namespace_oid(rename.newname, false);
+    List *tables = NIL;
+    for (const RuleText &rule : all_rule_texts())
+        if (get_rel_namespace(rule.table) == schema)
+            tables = lappend_oid(tables, rule.table);
+    ListCell *cell = nullptr;
+    foreach (cell, stored_rules(tables)) {
+        const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
+        if (!stored.rule.has_sql())
+            continue;
+        LockRelationOid(stored.rule.table, AccessExclusiveLock);
+        if (const ErrorData *error = try_rule(stored))
+            refuse_schema_change("rename", rename.subname, stored,
+                                 psprintf(R"(Trigger "%s" would raise: %s.)", stored.trigger.tgname, error->message));
+        index_rules_of(stored.rule.table, OtherKeys::remove);
     }
 }
 
@@ -49,6 +82,20 @@ void guard_renamed_schema(Node *command)
         if (auto *stored = static_cast<StoredRule *>(lfirst(cell));
             rename_schema_in_lists(&stored->rule, rename.subname, rename.newname))
             store_rule(*stored);
+    follow_own_schema(rename);
+}
+
+void keep_path_of_moved_table(Node *command, List *changes)
+{
+    if (!IsA(command, AlterObjectSchemaStmt) || changes == NIL || pg::is_update_pending())
+        return;
+    const auto &move = *static_cast<SchemaChange *>(linitial(changes));
+    ListCell *cell = nullptr;
+    foreach (cell, move.schema != nullptr ? rules_of(move.object) : NIL)
+        if (auto *stored = static_cast<StoredRule *>(lfirst(cell)); stored->rule.has_sql()) {
+            stored->rule.search_path = single_value(absolute_path(parse_trigger_rule(stored->trigger), move.schema));
+            store_rule(*stored);
+        }
 }
 
 void guard_dropped_schemas()

@@ -249,8 +249,9 @@ void complete_names(Rule *rule, const char *entity_name)
 void complete_search_path(Rule *rule, Oid schema)
 {
     // Null, too: so the normal form of a rule without SQL is one to which SQL can be added.
-    if (rule->search_path.count == 0 && rule->has_sql())
-        rule->search_path = single_value(quote_identifier(get_namespace_name(schema)));
+    const char *name = rule->search_path.count > 0 || rule->has_sql() ? get_namespace_name(schema) : nullptr;
+    if (name != nullptr) // another session may have dropped the table
+        rule->search_path = single_value(absolute_path(*rule, name));
     rule->search_path.given = true;
 }
 

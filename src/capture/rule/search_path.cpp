@@ -23,7 +23,42 @@ bool split(const Rule &rule, List **schemas)
     return SplitIdentifierString(pstrdup(rule.search_path.text()), ',', schemas) && *schemas != NIL;
 }
 
+constexpr const char *own_schema = "$schema";
+
+// A path that lacks the schema keeps its spelling.
+const char *replace_schema(const Rule &rule, const char *from, const char *to)
+{
+    List *schemas = NIL;
+    if (!split(rule, &schemas))
+        return rule.search_path.text();
+    StringInfo path = makeStringInfo();
+    bool is_found = false;
+    ListCell *cell = nullptr;
+    foreach (cell, schemas) {
+        const auto *name = static_cast<const char *>(lfirst(cell));
+        is_found |= strcmp(name, from) == 0;
+        appendStringInfo(path, "%s%s", path->len > 0 ? ", " : "",
+                         quote_identifier(strcmp(name, from) == 0 ? to : name));
+    }
+    return is_found ? path->data : rule.search_path.text();
+}
+
 } // namespace
+
+Rule with_relative_path(Rule rule)
+{
+    if (rule.search_path.count == 0)
+        return rule;
+    const char *path = replace_schema(rule, get_namespace_name(get_rel_namespace(rule.table)), own_schema);
+    const bool is_default = strcmp(path, quote_identifier(own_schema)) == 0;
+    rule.search_path = is_default ? Value{.given = rule.search_path.given} : single_value(path);
+    return rule;
+}
+
+const char *absolute_path(const Rule &rule, const char *schema)
+{
+    return rule.search_path.count > 0 ? replace_schema(rule, own_schema, schema) : quote_identifier(schema);
+}
 
 void check_search_path(const Rule &rule)
 {

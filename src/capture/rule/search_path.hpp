@@ -5,6 +5,12 @@
 
 namespace outbox::capture {
 
+// A stored rule never names the schema of its table, so a clone of that schema with its triggers reads its own tables.
+// "$schema" stands for it, and null for a path of only that. A rule that is in use has the name:
+// complete_search_path().
+Rule with_relative_path(Rule rule);
+const char *absolute_path(const Rule &rule, const char *schema);
+
 // Raises invalid_parameter_value for what is no list of schemas, or names a temporary one.
 void check_search_path(const Rule &rule);
 

@@ -23,6 +23,7 @@
 #include "capture/plan/capture_triggers.hpp"
 #include "capture/rule/column_names.hpp"
 #include "capture/rule/inheritance.hpp"
+#include "capture/rule/search_path.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/rule/trigger_modes.hpp"
 #include "capture/schema/contract.hpp"
@@ -178,7 +179,7 @@ Tracking examine(Relation table, Jsonb *rule_json, Jsonb *call, Disabled disable
     if (rule.coalesces())
         require_unique_entities(table, rule);
 
-    Jsonb *complete = rule_to_jsonb(rule);
+    Jsonb *complete = rule_to_jsonb(with_relative_path(rule));
     const char *rule_text = JsonbToCString(nullptr, &complete->root, VARSIZE(complete));
     const int truncate_events = rule.reports(Operation::truncate) ? TRIGGER_TYPE_TRUNCATE : 0;
     return Tracking{.rule = complete,

@@ -29,6 +29,8 @@ MANUAL = """
     CREATE TRIGGER mine AFTER INSERT ON manual.t
         FOR EACH ROW EXECUTE FUNCTION outbox.capture('{"enrich": {"n": "SELECT n FROM u"}}');
     ALTER EVENT TRIGGER outbox_guard_rules ENABLE ALWAYS;
+    CREATE SCHEMA other; CREATE TABLE manual.v (id int PRIMARY KEY);
+    SELECT outbox.track('manual.v', '{"condition": "id > 0", "search_path": "other"}');
     ALTER SCHEMA manual RENAME TO moved;
 """
 MIGRATION = ("ALTER TABLE orders ADD note text", "ALTER TABLE lines ADD note text", "ALTER TABLE lines RENAME sku TO code",
@@ -66,7 +68,7 @@ def test_a_migration_does_not_read_all_triggers(pg: Postgres) -> None:
 
 
 def assert_guarded(pg: Postgres, dbname: str = "postgres", or_refused_with: tuple[type[Exception], ...] = ()) -> None:
-    for change in ("TABLE rates DROP rate", "TABLE s0.lines DROP sku", "TABLE moved.u DROP n", "SCHEMA s0 RENAME TO s",
+    for change in ("TABLE rates DROP rate", "TABLE s0.lines DROP sku", "TABLE moved.u DROP n", "SCHEMA other RENAME TO s",
                    "TABLE s0.orders DROP state", "TYPE s0.state RENAME VALUE 'paid' TO 'done'", "TABLE rates ALTER rate TYPE text"):
         with pytest.raises((psycopg.errors.DependentObjectsStillExist, *or_refused_with)):
             pg.execute(f"SET lock_timeout = '3s'; ALTER {change}", dbname=dbname)

@@ -1,14 +1,16 @@
 """A schema per tenant, cloned from a template whose tables are tracked."""
 
+import re
 import subprocess
 
+import psycopg
 import pytest
 
 from harness import roles, virtualenvs
 from harness.pages import blocks, section
 
 TABLES = """
-    CREATE SCHEMA {0};
+    CREATE SCHEMA IF NOT EXISTS {0};
     CREATE TABLE {0}.plan (name text);
     CREATE TABLE {0}.account (id int PRIMARY KEY);
     CREATE TABLE {0}.issue (id int PRIMARY KEY);
@@ -51,20 +53,56 @@ def assert_own_data(pg):
         ({"id": 1, "plan": "of acme"},), ({"id": 1, "tags": []},), ({"id": 1, "tags": ["bug"]},)]
 
 
-@pytest.mark.parametrize("renamed", [" template.", " ON template."], ids=["all tables", "only the trigger's table"])
-@pytest.mark.parametrize("repair", ["recipe", "hint"])
-@pytest.mark.core("recipe-all tables")
-def test_copied_triggers_get_a_warning_and_can_be_repaired(pg, renamed, repair):
-    triggers = pg.value("SELECT string_agg(pg_get_triggerdef(oid), ';' ORDER BY oid) FROM pg_trigger"
+def copy_triggers(pg):
+    triggers = pg.value("SELECT string_agg(pg_get_triggerdef(oid), ';' ORDER BY tgname) FROM pg_trigger"
                         " WHERE tgrelid::regclass::text LIKE 'template.%'")
-    assert warnings(pg, TABLES.format("acme") + triggers.replace(renamed, renamed.replace("template", "acme"))) == [
-        f'rule of table acme.{table} reads the tables of schema "template"' for table in ("account", "issue")]
-    if repair == "recipe":
-        follow_recipe(pg)
-    else:
-        assert warnings(pg, """SELECT outbox.alter_rule(target, '{"search_path": null}') FROM outbox.rules
-                                WHERE target::text LIKE 'acme.%'""") == []
+    return warnings(pg, TABLES.format("acme") + triggers.replace(" template.", " acme."))
+
+
+def template_dump(pg):
+    pg.run_client("pg_dump", "--schema=template", "--schema-only", "--file", pg.directory / "dump.sql")
+    return re.sub(r"^\\.*", "", (pg.directory / "dump.sql").read_text(), flags=re.MULTILINE)
+
+
+def load_renamed_dump(pg):
+    return warnings(pg, re.sub(r"\btemplate(?=[.; ])", "acme", template_dump(pg)))
+
+
+def rename_and_load_dump(pg):
+    return warnings(pg, "ALTER SCHEMA template RENAME TO acme;" + template_dump(pg))
+
+
+@pytest.mark.core("copy_triggers")
+@pytest.mark.parametrize("clone", [copy_triggers, load_renamed_dump, rename_and_load_dump])
+def test_a_cloned_rule_reads_its_own_schema(pg, clone):
+    pg.execute("""CREATE SCHEMA shared; CREATE FUNCTION template.lowest() RETURNS int IMMUTABLE RETURN 0;
+                  SELECT outbox.alter_rule('template.issue',
+                                           '{"search_path": "shared, template", "condition": "id > lowest()"}')""")
+    if clone is copy_triggers:
+        pg.execute("CREATE SCHEMA acme; CREATE FUNCTION acme.lowest() RETURNS int IMMUTABLE RETURN 0")
+    assert clone(pg) == []
+    pg.execute("CREATE OR REPLACE FUNCTION template.lowest() RETURNS int IMMUTABLE RETURN 100")
     assert_own_data(pg)
+    with pytest.raises(psycopg.errors.DependentObjectsStillExist):
+        pg.execute("ALTER TABLE acme.plan DROP name")
+    pg.execute("""ALTER TABLE acme.account ADD updated_at timestamptz DEFAULT now();
+                  SET LOCAL session_replication_role = replica; INSERT INTO acme.account VALUES (2)""")
+    pg.execute("SELECT outbox.reconcile('acme.account', since => now() - interval '1 hour'); DROP SCHEMA template CASCADE")
+    assert pg.value("SELECT payload -> 'data' ->> 'plan' FROM outbox.event WHERE entity_id = '2'") == "of acme"
+
+
+def test_set_schema_changes_nothing(pg):
+    pg.execute("CREATE SCHEMA acme; CREATE TABLE acme.plan AS SELECT 'of acme' AS name; CREATE TABLE acme.tag (LIKE template.tag)")
+    assert warnings(pg, "ALTER TABLE template.account SET SCHEMA acme; ALTER TABLE template.issue SET SCHEMA acme") == []
+    pg.execute("INSERT INTO acme.account VALUES (1); INSERT INTO acme.issue VALUES (1); INSERT INTO template.tag VALUES (1, 'bug')")
+    assert pg.execute("SELECT payload -> 'data' FROM outbox.event ORDER BY id") == [
+        ({"id": 1, "plan": "of the template"},), ({"id": 1, "tags": ["bug"]},)]
+
+
+def test_a_schema_whose_name_is_in_the_sql_is_not_renamed(pg):
+    pg.execute("""SELECT outbox.alter_rule('template.account', '{"enrich": {"plan": "SELECT name FROM template.plan"}}')""")
+    with pytest.raises(psycopg.errors.DependentObjectsStillExist):
+        pg.execute("ALTER SCHEMA template RENAME TO acme")
 
 
 @pytest.mark.parametrize("rule, cause", [
@@ -77,6 +115,12 @@ def test_a_trigger_that_cannot_work_gets_a_warning_unless_it_is_restored(pg, rul
     (warning,) = warnings(pg, create)
     assert "on table acme.issue does not work" in warning and cause in warning
     assert warnings(pg, f"SET check_function_bodies = off; {create}") == []
+
+
+def test_a_clone_without_triggers_gets_its_rules_from_the_recipe(pg):
+    pg.execute(TABLES.format("acme"))
+    follow_recipe(pg)
+    assert_own_data(pg)
 
 
 @pytest.mark.long
