@@ -21,10 +21,10 @@ TRUNCATE item;
 SELECT event_type, entity_type, entity_id, ordering_key, workspace_id, project_id, initiator_id, initiator_type, schema_version, payload
   FROM seen WHERE entity_type = 'item' ORDER BY id;
 
--- Each event: its own id, a UUIDv7 made of it, the transaction's id, a slice; headers only from outbox.emit().
+-- Each event: its own id, a UUIDv7 made of it, the transaction's id, a slice. Only the TRUNCATE has a header.
 SELECT count(*) = count(DISTINCT id) AS ids_differ, count(*) = count(DISTINCT event_id) AS event_ids_differ,
        bool_and(substr(event_id::text, 15, 1) = '7') AS uuid_v7, count(DISTINCT xid) AS transactions,
-       bool_and(headers IS NULL) AS no_headers, bool_and(created_at <= clock_timestamp()) AS dated
+       string_agg(event_type || ' ' || headers, ', ') AS headers, bool_and(created_at <= clock_timestamp()) AS dated
   FROM seen WHERE entity_type = 'item';
 
 -- numeric 1.0 is not 1.00: what a reader sees has changed.

@@ -4,6 +4,7 @@
 
 #include "jobs/job_options.hpp"
 #include "pg/typed_query.hpp"
+#include "relay/message/tenancy.hpp"
 #include "relay/webhook/webhook_options.hpp"
 
 namespace outbox::jobs {
@@ -26,7 +27,12 @@ class Receiver {
     bool is_mirror() const { return options_.mirror; }
     // By its filter and tenant.
     bool wants(const log::EventView &event) const { return options_.matches(event); }
-    // And the event is not addressed to another receiver.
+    // The event as it would get it.
+    log::EventView view_of(const relay::Tenancy &event) const
+    {
+        return event.seen_by({options_.workspace_id, options_.project_id, options_.mirror}).event;
+    }
+    // It wants the event, which is not addressed to another receiver.
     bool accepts(const log::EventView &event) const;
 
     // The members of a JSON object of headers that direct an event here.

@@ -73,6 +73,17 @@ log::StreamResult read_range(std::int64_t after, std::int64_t last, int size, co
     return result;
 }
 
+// A tenant's events include the removal of a row that has left it, and those of whole tables.
+bool is_selected(const Job &job, const log::EventView &event)
+{
+    const relay::Tenancy tenancy(event);
+    const log::EventView sent = job.receiver.view_of(tenancy);
+    const std::string workspace_id = job.options.workspace_id.value_or("");
+    const std::string project_id = job.options.project_id.value_or("");
+    return job.receiver.accepts(sent) &&
+           (job.options.matches(sent) || job.options.matches(tenancy.seen_by({workspace_id, project_id}).event));
+}
+
 } // namespace
 
 void require_retained(std::int64_t after)
@@ -90,7 +101,7 @@ Progress replay_chunk(Job &job, int size)
     const std::int64_t after = std::stoll(job.after.value());
     std::vector<std::int64_t> ids;
     const auto read = read_range(after, std::stoll(job.last.value()), size, [&](const log::EventView &event) {
-        if (job.options.matches(event) && job.receiver.accepts(event) && !relay::replay_of(event))
+        if (!relay::replay_of(event) && is_selected(job, event))
             ids.push_back(event.id.value);
     });
     require_retained(after); // after the read, whose locks prevent truncation

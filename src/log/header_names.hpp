@@ -15,8 +15,19 @@ inline constexpr const char *partial_header = "outbox-partial";
 // On the event of a row whose tenant has changed: "workspace", "project" or "both". Its previous_attributes and its
 // initiator may belong to the other tenant.
 inline constexpr const char *moved_header = "outbox-moved";
-// With the same values, if the rule's data_query has found the row in another tenant than the event's.
+// With the same values, if the rule's queries may have seen the row in another tenant than the event's.
 inline constexpr const char *moved_on_header = "outbox-moved-on";
+// With the same values, on an event of a whole table: the kinds of tenant that its rows have.
+inline constexpr const char *tenants_header = "outbox-tenants";
+
+// Beside one of the first two, the fields of the event that tells the former tenant that the row is gone.
+inline constexpr std::string_view former_header_prefix = "outbox-former-";
+inline constexpr const char *former_event_type_header = "outbox-former-event-type";
+inline constexpr const char *former_entity_id_header = "outbox-former-entity-id";
+inline constexpr const char *former_ordering_key_header = "outbox-former-ordering-key";
+inline constexpr const char *former_workspace_id_header = "outbox-former-workspace-id";
+inline constexpr const char *former_project_id_header = "outbox-former-project-id";
+inline constexpr const char *former_payload_header = "outbox-former-payload";
 
 inline bool is_own_header(std::string_view name)
 {

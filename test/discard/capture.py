@@ -44,6 +44,13 @@ def test_a_write_makes_its_event(discarding, brokerless, rule):
     assert events(brokerless) == [("t.created", "a", tags)]
 
 
+def test_a_row_leaves_its_tenant_before_the_queries_run(discarding, brokerless):
+    session = discarding(PARTITIONED + track(serialize="commit", workspace_id="name", **ENRICH))
+    session.execute("INSERT INTO t VALUES (1, 'a'); UPDATE t SET name = 'b'")
+    assert brokerless.execute("""SELECT headers ->> 'outbox-moved-on', headers ->> 'outbox-former-workspace-id'
+                                   FROM outbox.event ORDER BY id""") == [("workspace", None), (None, "a")]
+
+
 def test_an_event_that_waits_for_the_commit_keeps_the_tag_of_its_statement(discarding, brokerless):
     session = discarding(PLAIN + track(coalesce=True))
     session.execute("SET outbox_relay.initiator_tag = user_id")

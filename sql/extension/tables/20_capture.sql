@@ -25,7 +25,7 @@ COMMENT ON COLUMN outbox.capture_failure.target IS 'The changed table or partiti
 COMMENT ON COLUMN outbox.capture_failure.operation IS
     'insert, update or delete. An update counts as an insert if the row starts to match the rule''s condition, and as a delete '
     'if it stops matching.';
-COMMENT ON COLUMN outbox.capture_failure.row_key IS 'The key columns of the row, as text. Null if they could not be read.';
+COMMENT ON COLUMN outbox.capture_failure.row_key IS 'The key and tenant columns of the row, as text. Null if they could not be read.';
 COMMENT ON COLUMN outbox.capture_failure.row_data IS
     'The unmasked columns that the event needs, as text. For a delete, they are those of the old row. Null if they could not be '
     'read or are too large.';

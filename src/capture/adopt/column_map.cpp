@@ -2,6 +2,7 @@
 
 #include "capture/rule/column_names.hpp"
 #include "capture/write/emit.hpp"
+#include "log/header_names.hpp"
 #include "pg/attempt.hpp"
 #include "pg/text_view.hpp"
 
@@ -77,11 +78,16 @@ const char *list_types(const FieldDefinition &field)
     return list;
 }
 
+bool is_json(const char *string)
+{
+    return pg::attempt([&] { (void)DirectFunctionCall1(json_in, CStringGetDatum(string)); }) == nullptr;
+}
+
 // Text that is not JSON becomes a JSON string, because the application's INSERT must not fail.
 text *as_json(text *payload)
 {
     const char *string = text_to_cstring(payload);
-    if (pg::attempt([&] { (void)DirectFunctionCall1(json_in, CStringGetDatum(string)); }) == nullptr)
+    if (is_json(string))
         return payload;
     StringInfo json = makeStringInfo();
     escape_json(json, string);
@@ -89,15 +95,38 @@ text *as_json(text *payload)
 }
 
 // A row cannot set the extension's own headers, except for these: only the SQL edition knows that its TRUNCATE has left
-// other tables of the entity type alone, that a row has changed its tenant, or that a backfill wrote the event. No job
-// here has the ID 0, so cancel_job() never discards such an event.
+// other tables of the entity type alone, which tenants an event concerns, or that a backfill wrote it. No job here has
+// the ID 0, so cancel_job() never discards such an event.
+bool is_header_of_sql_edition(std::string_view name, const JsonbValue &value)
+{
+    if (name == log::partial_header)
+        return value.type == jbvBool;
+    return value.type == jbvString &&
+           (name == log::moved_header || name == log::tenants_header || name.starts_with(log::former_header_prefix));
+}
+
 Jsonb *headers_in(const char *json)
 {
-    constexpr std::string_view of_sql_edition[] = {R"({"outbox-partial": true})", R"({"outbox-backfill": 0})",
-                                                   R"({"outbox-moved": "workspace"})", R"({"outbox-moved": "project"})",
-                                                   R"({"outbox-moved": "both"})"};
     Jsonb *headers = DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(json)));
-    return std::ranges::count(of_sql_edition, std::string_view(json)) > 0 ? headers : take_headers(headers);
+    if (strcmp(json, R"({"outbox-backfill": 0})") == 0)
+        return headers;
+    if (!JB_ROOT_IS_OBJECT(headers) || JB_ROOT_COUNT(headers) == 0)
+        return take_headers(headers);
+    JsonbValue key;
+    JsonbValue value;
+    JsonbIterator *iterator = JsonbIteratorInit(&headers->root);
+    (void)JsonbIteratorNext(&iterator, &key, false);
+    while (JsonbIteratorNext(&iterator, &key, true) == WJB_KEY) {
+        (void)JsonbIteratorNext(&iterator, &value, true);
+        const std::string_view name(key.val.string.val, key.val.string.len);
+        if (!is_header_of_sql_edition(name, value))
+            return take_headers(headers);
+        if (name == log::former_event_type_header)
+            check_event_type(cstring_to_text_with_len(value.val.string.val, value.val.string.len));
+        if (name == log::former_payload_header && !is_json(pnstrdup(value.val.string.val, value.val.string.len)))
+            return take_headers(headers);
+    }
+    return headers;
 }
 
 bool is_generated(TupleDesc table, const char *name)

@@ -2,6 +2,7 @@
 
 #include "capture/event/key_lock.hpp"
 #include "capture/event/new_event.hpp"
+#include "capture/event/own_header.hpp"
 #include "capture/lists/entity_plan.hpp"
 #include "capture/plan/key_order.hpp"
 #include "capture/plan/queries.hpp"
@@ -238,7 +239,7 @@ void emit_rows(const Backfill &backfill, const Source &source, Relation table, L
         if (event.payload == nullptr &&
             !(complete_event(plan, change, table, &batch, &event) && is_wanted(backfill, event)))
             return;
-        event.headers = backfill.headers;
+        event.headers = joined_headers(event.headers, backfill.headers);
         result->last_event = log::append(event);
         result->emitted++;
     });

@@ -120,21 +120,32 @@ text *optional_text(const char *string)
     return string != nullptr ? cstring_to_text(string) : nullptr;
 }
 
-} // namespace
-
-log::EventId record_failure(const TriggerData &call, const CapturePlan *plan, const RowVersions &rows,
-                            const ErrorData &error)
+// Each tenant that has had the row waits for news of it.
+bool *key_of_failure(Relation table, const Rule &rule)
 {
-    Relation table = call.tg_relation;
-    Rule rule = parse_trigger_rule(*call.tg_trigger);
-    rule.table = plan != nullptr ? plan->table : table_of_rule(*call.tg_trigger, table);
-    const Owed owed = what_was_to_tell(plan, rows);
     TupleDesc columns = RelationGetDescr(table);
     auto *key = static_cast<bool *>(palloc0(columns->natts));
-    want(identifying_columns(table, rule), columns, key);
+    for (const Value &names : {identifying_columns(table, rule), rule.workspace_id, rule.project_id})
+        want(names, columns, key);
     if (rule.data_query.count > 0) // two entities may wait for news of one row
         want(rule.entity_id, columns, key);
+    return key;
+}
 
+// It needs no plan, which a broken rule lacks.
+bool changes_tenant(Relation table, const Rule &rule, const RowVersions &rows)
+{
+    auto *wanted = static_cast<bool *>(palloc0(RelationGetNumberOfAttributes(table)));
+    for (const Value &names : {rule.workspace_id, rule.project_id})
+        want(names, RelationGetDescr(table), wanted);
+    Jsonb *before = try_image(table, rule.table, rows.before, wanted);
+    Jsonb *after = try_image(table, rule.table, rows.after, wanted);
+    return before != nullptr && after != nullptr && compareJsonbContainers(&before->root, &after->root) != 0;
+}
+
+log::EventId insert_failure(const TriggerData &call, const Rule &rule, const Owed &owed, const ErrorData &error)
+{
+    Relation table = call.tg_relation;
     // TimescaleDB drops a chunk without firing the event trigger that would discard its failures.
     const Oid hypertable = hypertable_of_trigger(RelationGetRelid(table), call.tg_trigger->tgname);
     const Oid target = OidIsValid(hypertable) ? hypertable : RelationGetRelid(table);
@@ -145,7 +156,7 @@ log::EventId record_failure(const TriggerData &call, const CapturePlan *plan, co
         {.column = "xid", .value = FullTransactionIdGetDatum(GetTopFullTransactionId())},
         {.column = "target", .value = ObjectIdGetDatum(target)},
         log::NamedValue::of("operation", cstring_to_text(name_of(owed.operation))),
-        log::NamedValue::of("row_key", try_image(table, rule.table, owed.row, key)),
+        log::NamedValue::of("row_key", try_image(table, rule.table, owed.row, key_of_failure(table, rule))),
         log::NamedValue::of("row_data", try_image(table, rule.table, owed.row, wanted_columns(table, rule))),
         log::NamedValue::of("sqlstate", cstring_to_text(unpack_sql_state(error.sqlerrcode))),
         log::NamedValue::of("message", cstring_to_text(error.message != nullptr ? error.message : "")),
@@ -154,6 +165,22 @@ log::EventId record_failure(const TriggerData &call, const CapturePlan *plan, co
         log::NamedValue::of("context", optional_text(error.context)),
     };
     log::insert_row("capture_failure", values, std::size(values));
+    return id;
+}
+
+} // namespace
+
+log::EventId record_failure(const TriggerData &call, const CapturePlan *plan, const RowVersions &rows,
+                            const ErrorData &error)
+{
+    Relation table = call.tg_relation;
+    Rule rule = parse_trigger_rule(*call.tg_trigger);
+    rule.table = plan != nullptr ? plan->table : table_of_rule(*call.tg_trigger, table);
+    complete_tenants(&rule, rule.table);
+    const Owed owed = what_was_to_tell(plan, rows);
+    if (owed.operation == Operation::update && rule.tenants().any() && changes_tenant(table, rule, rows))
+        (void)insert_failure(call, rule, {.operation = Operation::remove, .row = rows.before}, error);
+    const log::EventId id = insert_failure(call, rule, owed, error);
     stats::count_capture(RelationGetRelid(table), stats::CaptureCount::failures);
     return id;
 }

@@ -1,8 +1,7 @@
 #include "capture/event/new_event.hpp"
 
-#include "capture/event/own_header.hpp"
 #include "capture/event/statement_tags.hpp"
-#include "capture/plan/diff.hpp"
+#include "capture/event/tenants.hpp"
 #include "capture/plan/initiator_settings.hpp"
 #include "capture/plan/payload.hpp"
 #include "capture/plan/payload_limit.hpp"
@@ -38,62 +37,6 @@ void set_initiator(const Initiator &initiator, log::NewEvent *event)
     event->initiator_type = initiator.type;
 }
 
-// Sets the header to the kinds of tenant for which `differs` is true.
-template <typename F>
-void mark_tenants(const CapturePlan &plan, const char *header, log::NewEvent *event, F &&differs)
-{
-    const bool workspace = plan.workspace_id.count > 0 && differs(plan.workspace_id, event->workspace_id);
-    const bool project = plan.project_id.count > 0 && differs(plan.project_id, event->project_id);
-    if (unlikely(workspace || project))
-        event->headers = with_own_header(event->headers, header,
-                                         !project     ? "\"workspace\""
-                                         : !workspace ? "\"project\""
-                                                      : "\"both\"");
-}
-
-// The old values come from the row before, and the initiator from the latest. A row that was rebuilt from an earlier
-// event has today's values in the columns that events do not show.
-void mark_if_moved(const CapturePlan &plan, const Change &change, log::NewEvent *event)
-{
-    if (change.before.values == change.latest.values)
-        return;
-    mark_tenants(plan, log::moved_header, event, [&](const ColumnList &tenant, const text *) {
-        return std::any_of(tenant.columns, tenant.columns + tenant.count, [&](const Column &column) {
-            return value_changed(column, change.before, change.latest) ||
-                   (change.before_is_rebuilt &&
-                    std::none_of(plan.columns, plan.columns + plan.column_count,
-                                 [&](const Column &shown) { return shown.index == column.index; }));
-        });
-    });
-}
-
-// A query may show a slug or a public ID under the name of the tenant's column. That has another form than the ID.
-bool is_another_id(std::string_view shown, std::string_view id)
-{
-    constexpr std::size_t uuid_size = 36;
-    const auto form = [](std::string_view text) {
-        return std::pair(text.find_first_not_of("-0123456789") == std::string_view::npos, text.size() == uuid_size);
-    };
-    return shown != id && form(shown) == form(id);
-}
-
-// data_query runs after the statement or at commit, when the row may have left the tenant that gets this event.
-void mark_if_data_has_moved(const CapturePlan &plan, const text *data, Relation table, log::NewEvent *event)
-{
-    mark_tenants(plan, log::moved_on_header, event, [&](const ColumnList &tenant, const text *of_event) {
-        for (int i = 0; i < tenant.count; i++) {
-            LOCAL_FCINFO(call, 2);
-            InitFunctionCallInfoData(*call, nullptr, 2, InvalidOid, nullptr, nullptr);
-            call->args[0] = {.value = PointerGetDatum(data)};
-            call->args[1] = {.value = CStringGetTextDatum(
-                                 NameStr(TupleDescAttr(RelationGetDescr(table), tenant.columns[i].index)->attname))};
-            if (const Datum shown = json_object_field_text(call); !call->isnull)
-                return is_another_id(pg::view_of(DatumGetTextPP(shown)), pg::view_of(of_event));
-        }
-        return false;
-    });
-}
-
 void set_context(const CapturePlan &plan, const Change &change, Relation table, Purpose purpose, log::NewEvent *event)
 {
     event->entity_id = entity_id_of(plan, change.row, table);
@@ -104,7 +47,7 @@ void set_context(const CapturePlan &plan, const Change &change, Relation table, 
     set_initiator(initiator_of(plan, plan.initiator_id, change.latest, purpose), event);
 }
 
-bool ask_queries(const CapturePlan &plan, const Change &change, QueryBatch *batch, log::NewEvent *event,
+bool ask_queries(const CapturePlan &plan, const Change &change, Relation table, QueryBatch *batch, log::NewEvent *event,
                  Answers *answers)
 {
     if (!answer(plan.queries, change, batch, answers))
@@ -112,6 +55,8 @@ bool ask_queries(const CapturePlan &plan, const Change &change, QueryBatch *batc
     if (answers->variant != nullptr && VARSIZE_ANY_EXHDR(answers->variant) > 0)
         event->event_type =
             event_type_of(text_to_cstring(answers->variant), plan.verbs[static_cast<int>(change.operation)]);
+    if (plan.tenants.any())
+        keep_answers_in_tenant(plan, change, table, batch, answers, event);
     return true;
 }
 
@@ -120,8 +65,6 @@ void set_payload(CapturePlan *plan, const Change &change, Answers *answers, Rela
 {
     if (plan->has_lists)
         answers->lists = lists_of(*plan, change, purpose);
-    if (answers != nullptr && answers->data != nullptr)
-        mark_if_data_has_moved(*plan, answers->data, table, event);
     const Payload payload = limited_payload(plan, change, answers, table);
     event->payload = payload.json;
     if (unlikely(payload.truncated) && purpose != Purpose::preview)
@@ -204,6 +147,7 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
     if (change.operation == Operation::truncate) {
         set_initiator(initiator_of(*plan, {}, {}), event);
         event->payload = empty_payload();
+        mark_tenants(log::tenants_header, plan->tenants, event);
         return true;
     }
 
@@ -222,7 +166,7 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
         Answers answers{};
         if (plan->queries != nullptr) {
             const pg::Caller context = enter_rule_context(plan->owner, plan->queries->search_path);
-            found = ask_queries(*plan, change, nullptr, event, &answers);
+            found = ask_queries(*plan, change, table, nullptr, event, &answers);
             pg::leave_user_code(context);
         }
         if (found)
@@ -235,7 +179,7 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
 bool complete_event(CapturePlan *plan, const Change &change, Relation table, QueryBatch *batch, log::NewEvent *event)
 {
     Answers answers{};
-    if (plan->queries != nullptr && !ask_queries(*plan, change, batch, event, &answers))
+    if (plan->queries != nullptr && !ask_queries(*plan, change, table, batch, event, &answers))
         return false;
     const ValueContext values(*plan);
     set_payload(plan, change, &answers, table, Purpose::commit, event);

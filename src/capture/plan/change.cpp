@@ -7,12 +7,6 @@ namespace outbox::capture {
 
 namespace {
 
-bool any_changed(const ColumnList &watched, const Row &before, const Row &after)
-{
-    return std::any_of(watched.columns, watched.columns + watched.count,
-                       [&](const Column &column) { return value_changed(column, before, after); });
-}
-
 RowState state_of(const CapturePlan &plan, const Row &row)
 {
     const int index = plan.soft_delete.index;
@@ -35,12 +29,17 @@ bool key_changed(const CapturePlan &plan, TupleTableSlot *before, TupleTableSlot
     return false;
 }
 
-// Both rows are there, and count.
+// Both rows are there, and count. Only an event can tell the former tenant that the row has left, so a move always
+// makes one.
 bool find_update(const CapturePlan &plan, Change *change)
 {
     const bool deleted = state_of(plan, change->row) > state_of(plan, change->before);
+    const bool moved =
+        plan.tenants.any() && plan.reports_removals && changed_tenants(plan, change->before, change->row).any();
     change->operation = deleted ? Operation::remove : Operation::update;
-    const bool watched = any_changed(plan.watch, change->before, change->row);
+    if (unlikely(moved) && plan.event_types[static_cast<int>(change->operation)] == nullptr)
+        change->operation = Operation::insert;
+    const bool watched = moved || any_changed(plan.watch, change->before, change->row);
     if (plan.watch.count > 0 && !watched && !deleted)
         return false;
     change->changed_count = find_changes(plan, change->before, change->row, change->changed);
@@ -61,6 +60,18 @@ void set_rows(const CapturePlan &plan, TupleTableSlot *old_row, TupleTableSlot *
 }
 
 } // namespace
+
+bool any_changed(const ColumnList &columns, const Row &before, const Row &after)
+{
+    return std::any_of(columns.columns, columns.columns + columns.count,
+                       [&](const Column &column) { return value_changed(column, before, after); });
+}
+
+Tenants changed_tenants(const CapturePlan &plan, const Row &before, const Row &after)
+{
+    return {.workspace = any_changed(plan.workspace_id, before, after),
+            .project = any_changed(plan.project_id, before, after)};
+}
 
 bool is_soft_deleted(const CapturePlan &plan, const Row &row)
 {

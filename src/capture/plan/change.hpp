@@ -29,6 +29,9 @@ struct Change {
     const char *previous_lists = nullptr; // members of previous_attributes, if they are known instead of the edits
 };
 
+bool any_changed(const ColumnList &columns, const Row &before, const Row &after);
+Tenants changed_tenants(const CapturePlan &plan, const Row &before, const Row &after);
+
 bool is_soft_deleted(const CapturePlan &plan, const Row &row);
 
 // A rule without a condition is met by every row.

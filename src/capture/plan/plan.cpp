@@ -108,6 +108,8 @@ void compile_names(const Rule &rule, CapturePlan *plan)
         plan->verbs[i] = pstrdup(rule.verbs[i].text());
         plan->event_types[i] = event_type_of(rule.prefix.text(), rule.verbs[i].text());
     }
+    plan->tenants = rule.tenants();
+    plan->reports_removals = rule.reports_removals();
     plan->entity_type = cstring_to_text(rule.entity.text());
     plan->prefix = pstrdup(rule.prefix.text());
     plan->schema_version = rule.contract.count > 0 ? newest_version("rule", rule.prefix.text()).as_text()

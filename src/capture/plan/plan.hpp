@@ -35,6 +35,7 @@ struct CapturePlan {
     ColumnList ordering_key;
     ColumnList workspace_id;
     ColumnList project_id;
+    Tenants tenants; // which of these two the rule has
     ColumnList initiator_id;
     SoftDelete soft_delete;
 
@@ -52,6 +53,7 @@ struct CapturePlan {
     bool owns_key;           // the ordering key begins and ends with the row
     bool tells_of_another;   // data_query puts another row in the place of the one that changed
     bool splits_key_changes; // into a delete and an insert
+    bool reports_removals;   // so the former tenant of a row can be told that it is gone
 
     bool coalesces;
     bool has_lists;

@@ -84,6 +84,7 @@ CapturePlan *compile_trigger_rule(Rule *rule, const Trigger &trigger, Relation t
     const bool of_table = TRIGGER_FOR_TRUNCATE(trigger.tgtype);
     if (of_table) {
         complete_names(rule, entity_name);
+        complete_tenants(rule, written_for);
     } else {
         default_to_unvalidated_key(rule, table);
         complete_rule(rule, table, entity_name);

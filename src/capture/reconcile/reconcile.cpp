@@ -12,6 +12,8 @@
 #include "capture/reconcile/reconciliation.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "capture/event/row_image.hpp"
+#include "capture/event/tenants.hpp"
+#include "capture/reconcile/told_row.hpp"
 #include "capture/rule/citus.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/rule_context.hpp"
@@ -45,16 +47,38 @@ void hide_unmet_row(const Reconciliation &run, const Change &change, TupleTableS
 }
 
 // What the last failure recorded of it. Its end is no event if it counted as deleted before, or if the log has a later
-// event of it.
+// event of it for the same tenant. If the row has been in another tenant since, the rule's queries may show that.
 bool make_of_gone(const Reconciliation &run, const KnownEvents &known, const OwedEvent &owed, TupleTableSlot *row,
-                  Emitted *emitted)
+                  TupleTableSlot *present, Emitted *emitted)
 {
-    Change change = change_of_gone(*run.plan, row);
-    if (owed.only_deleted && !find_change(*run.plan, {.before = row}, &change))
+    const CapturePlan &plan = *run.plan;
+    Change change = change_of_gone(plan, row);
+    if ((owed.only_deleted && !find_change(plan, {.before = row}, &change)) || !make(run, change, emitted))
         return false;
-    if (!make(run, change, emitted) || latest_event(known, emitted->event.entity_id).value > owed.last.value)
-        return false;
+    const bool has_tenants = plan.tenants.any() && plan.reports_removals;
+    bool has_moved =
+        has_tenants && present != nullptr && changed_tenants(plan, change.row, row_of(plan, present)).any();
+    if (const log::EventId latest = latest_event(known, emitted->event.entity_id); latest.value > owed.last.value) {
+        has_moved =
+            has_tenants && other_tenants(context_of_event(latest).value_or(emitted->event), emitted->event).any();
+        if (!has_moved)
+            return false;
+    }
+    if (has_moved)
+        emitted->event.payload = identity_payload(plan.identity, change.row);
     hide_unmet_row(run, change, row, emitted);
+    return true;
+}
+
+// The row may have left the tenant for which its failure was recorded.
+bool make_of_present(const Reconciliation &run, const Change &change, Jsonb *recorded, Emitted *emitted)
+{
+    const CapturePlan &plan = *run.plan;
+    if (!make(run, change, emitted))
+        return false;
+    if (plan.tenants.any())
+        mark_move_from(plan, context_of(plan, row_of(plan, row_of_image(run.table, recorded))), change.row,
+                       &emitted->event);
     return true;
 }
 
@@ -78,8 +102,9 @@ void emit_owed(const Reconciliation &run, const KnownEvents &known, const OwedEv
         present = row_of_image(run.table, data);
     const Operation operation = owed.inserted ? Operation::insert : Operation::update;
     emitted->reason = "failed";
-    if (is_there(run, present, data) ? make(run, change_of_present(*run.plan, present, operation), emitted)
-                                     : make_of_gone(run, known, owed, row_of_image(run.table, data), emitted))
+    if (is_there(run, present, data)
+            ? make_of_present(run, change_of_present(*run.plan, present, operation), data, emitted)
+            : make_of_gone(run, known, owed, row_of_image(run.table, data), present, emitted))
         append(run, emitted);
     forget(owed);
 }

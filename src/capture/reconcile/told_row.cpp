@@ -90,6 +90,26 @@ bool may_know_events(Oid owner, const text *entity_type)
     return DatumGetBool(only_value(1, &is_null));
 }
 
+std::optional<log::NewEvent> context_of_event(log::EventId event)
+{
+    Oid types[] = {INT8OID};
+    Datum values[] = {Int64GetDatum(event.value)};
+    const log::CallerIdentity caller = log::become_log_owner();
+    run("SELECT entity_id, ordering_key, workspace_id, project_id FROM (SELECT) AS one LEFT JOIN outbox.event ON id = "
+        "$1",
+        1, types, values);
+    log::become_caller(caller);
+    log::NewEvent context{};
+    int column = 0;
+    for (text **field : {&context.entity_id, &context.ordering_key, &context.workspace_id, &context.project_id}) {
+        bool is_null = false;
+        const Datum value = only_value(++column, &is_null);
+        *field = is_null ? nullptr : DatumGetTextPCopy(value);
+    }
+    SPI_freetuptable(SPI_tuptable);
+    return context.entity_id != nullptr ? std::optional(context) : std::nullopt;
+}
+
 Told compare_with_event(log::EventId event, const text *now)
 {
     Told told{};

@@ -3,7 +3,7 @@
 #pragma once
 
 #include "capture/plan/change.hpp"
-#include "log/event.hpp"
+#include "log/write/append.hpp"
 
 extern "C" {
 #include "utils/jsonb.h"
@@ -20,6 +20,9 @@ struct Told {
 // What an event told is the business of whoever may read the log; and of the table's owner, if only his tables are
 // tracked as this entity.
 bool may_know_events(Oid owner, const text *entity_type);
+
+// The keys and the tenant of an event. Nothing: it is gone from the log.
+std::optional<log::NewEvent> context_of_event(log::EventId event);
 
 // `now`: a payload of the same entity.
 Told compare_with_event(log::EventId event, const text *now);

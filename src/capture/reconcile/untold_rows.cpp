@@ -9,6 +9,7 @@
 #include "capture/plan/queries.hpp"
 #include "capture/plan/table_source.hpp"
 #include "capture/event/row_image.hpp"
+#include "capture/event/tenants.hpp"
 #include "capture/reconcile/told_row.hpp"
 #include "capture/plan/tracked_table.hpp"
 #include "capture/plan/value_context.hpp"
@@ -130,13 +131,8 @@ Datum entities_of_rows(const Reconciliation &run, const ChangedRows &rows)
 // Only if the verb is that of no other change.
 bool tells_of_end(const CapturePlan &plan, std::string_view event_type)
 {
-    const auto verb = [&](Operation operation) {
-        const char *name = plan.verbs[static_cast<int>(operation)];
-        return std::string_view(name != nullptr ? name : "");
-    };
-    const std::string_view end = verb(Operation::remove);
-    return !end.empty() && end != verb(Operation::insert) && end != verb(Operation::update) &&
-           event_type.ends_with('.' + std::string(end));
+    return plan.reports_removals &&
+           event_type.ends_with(psprintf(".%s", plan.verbs[static_cast<int>(Operation::remove)]));
 }
 
 // A row that no event is known to have told of. Of a new one that is deleted already nobody has heard, nor need they.
@@ -225,8 +221,30 @@ bool make_of_another(const Reconciliation &run, log::EventId last, TupleTableSlo
     return true;
 }
 
+// The last event belongs to another tenant, so none of its values is used.
+bool make_of_moved(const Reconciliation &run, const log::NewEvent &former, TupleTableSlot *present, Emitted *emitted)
+{
+    const CapturePlan &plan = *run.plan;
+    const bool is_met = meets_condition(plan, present);
+    const bool reports_updates = plan.event_types[static_cast<int>(Operation::update)] != nullptr;
+    const Change change =
+        is_met ? change_of_present(plan, present, reports_updates ? Operation::update : Operation::insert)
+               : change_of_gone(plan, present);
+    if (!make(run, change, emitted))
+        return false;
+    if (!is_met)
+        emitted->event.payload = identity_payload(plan.identity, change.row);
+    mark_move_from(plan, former, change.row, &emitted->event);
+    emitted->reason = "changed without event";
+    return true;
+}
+
 bool make_untold(const Reconciliation &run, log::EventId last, TupleTableSlot *present, bool is_new, Emitted *emitted)
 {
+    if (last.value != 0 && run.plan->tenants.any() && (run.plan->reports_removals || !run.plan->tells_of_another))
+        if (const auto former = context_of_event(last);
+            former && other_tenants(*former, context_of(*run.plan, row_of(*run.plan, present))).any())
+            return make_of_moved(run, *former, present, emitted);
     if (run.plan->tells_of_another)
         return make_of_another(run, last, present, is_new, emitted);
     Change change;

@@ -246,6 +246,14 @@ void complete_names(Rule *rule, const char *entity_name)
             rule->verbs[i] = single_value(default_verbs[i]);
 }
 
+void complete_tenants(Rule *rule, Oid table)
+{
+    for (const auto &[value, column] :
+         {std::pair(&rule->workspace_id, "workspace_id"), {&rule->project_id, "project_id"}})
+        if (!value->given && get_attnum(table, column) != InvalidAttrNumber)
+            *value = single_value(column);
+}
+
 void complete_search_path(Rule *rule, Oid schema)
 {
     // Null, too: so the normal form of a rule without SQL is one to which SQL can be added.

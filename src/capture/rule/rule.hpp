@@ -59,6 +59,19 @@ struct ListRule {
     bool has_objects; // "value" is an array
 };
 
+// Some of the two kinds of tenant.
+struct Tenants {
+    bool workspace;
+    bool project;
+
+    bool any() const { return workspace || project; }
+    void operator|=(Tenants more)
+    {
+        workspace |= more.workspace;
+        project |= more.project;
+    }
+};
+
 struct Rule {
     Oid table; // that the rule was written for: of a partition's trigger, the partitioned table
     Oid owner; // of that table: the rule's SQL runs as this role
@@ -127,9 +140,17 @@ struct Rule {
     std::array<Value, 5> sql() const { return {condition, variant, enrich, data_query, previous_query}; }
     const Value &verb(Operation operation) const { return verbs[static_cast<int>(operation)]; }
 
-    // These three need complete verbs.
+    Tenants tenants() const { return {.workspace = workspace_id.count > 0, .project = project_id.count > 0}; }
+
+    // These four need complete verbs.
     bool reports(Operation operation) const { return verb(operation).count > 0; }
     bool reports_key_changes() const { return reports(Operation::insert) && reports(Operation::remove); }
+    // The rule of a link table may call a delete an update of the parent.
+    bool reports_removals() const
+    {
+        const char *removed = verb(Operation::remove).text();
+        return removed != nullptr && !verb(Operation::insert).is(removed) && !verb(Operation::update).is(removed);
+    }
     // A soft delete arrives as an update, and so does what enters or leaves the condition, or goes to another entity.
     bool needs_updates() const
     {
@@ -192,6 +213,9 @@ void complete_rule(Rule *rule, Relation table, const char *entity_name);
 
 // Only entity, prefix and verbs: all that an event of the table as a whole needs.
 void complete_names(Rule *rule, const char *entity_name);
+
+// Only workspace_id and project_id, for a rule that may not fit its table.
+void complete_tenants(Rule *rule, Oid table);
 
 // Raises undefined_column.
 void check_columns(const Rule &rule, Relation table);

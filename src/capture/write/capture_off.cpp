@@ -5,7 +5,9 @@
 #include "capture/rule/citus.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/event/depth_header.hpp"
+#include "capture/event/tenants.hpp"
 #include "capture/queue/commit_queue.hpp"
+#include "log/header_names.hpp"
 #include "log/write/append.hpp"
 #include "pg/attempt.hpp"
 #include "pg/before_commit.hpp"
@@ -31,6 +33,7 @@ struct Uncaptured {
     Oid table;
     char *name;
     char *entity; // of its rule
+    Tenants tenants;
     SubTransactionId subtransaction;
     std::int64_t changes[operation_count];
 };
@@ -78,6 +81,7 @@ void write_event(const Uncaptured &table, const char *user, const char *reason)
     event.initiator_id = cstring_to_text(user);
     event.payload = finish_text(&out);
     event.headers = with_depth_header(nullptr);
+    mark_tenants(log::tenants_header, table.tenants, &event);
     pg::despite_read_only([&] { log::append(event); });
 }
 
@@ -96,23 +100,26 @@ Uncaptured *find(Oid table, SubTransactionId subtransaction, int end)
 }
 
 // A rule that is not understood stands in nobody's way here.
-const char *entity_of(const Trigger &trigger, const char *table_name)
+Rule rule_of(Oid table, const Trigger &trigger)
 {
     Rule rule{};
     (void)pg::attempt([&] { rule = parse_trigger_rule(trigger); });
-    return rule.entity.count > 0 ? rule.entity.text() : table_name;
+    complete_names(&rule, get_rel_name(table));
+    complete_tenants(&rule, table);
+    return rule;
 }
 
 Uncaptured *add(Oid table, const Trigger &trigger)
 {
     const char *name = get_rel_name(table);
     const char *full_name = quote_qualified_identifier(get_namespace_name(get_rel_namespace(table)), name);
-    const char *entity = entity_of(trigger, name);
+    const Rule rule = rule_of(table, trigger);
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     auto *entry = static_cast<Uncaptured *>(palloc0(sizeof(Uncaptured)));
     entry->table = table;
     entry->name = pstrdup(full_name);
-    entry->entity = pstrdup(entity);
+    entry->entity = pstrdup(rule.entity.text());
+    entry->tenants = rule.tenants();
     entry->subtransaction = GetCurrentSubTransactionId();
     off->tables = lappend(off->tables, entry);
     MemoryContextSwitchTo(caller);
@@ -242,8 +249,10 @@ bool capture_is_off()
 void write_uncaptured(Oid table, const Trigger &trigger, const char *reason)
 {
     const char *name = get_rel_name(table);
+    const Rule rule = rule_of(table, trigger);
     write_event({.name = quote_qualified_identifier(get_namespace_name(get_rel_namespace(table)), name),
-                 .entity = pstrdup(entity_of(trigger, name)),
+                 .entity = pstrdup(rule.entity.text()),
+                 .tenants = rule.tenants(),
                  .changes = {-1, -1, -1, -1}},
                 GetUserNameFromId(GetSessionUserId(), false), reason);
 }

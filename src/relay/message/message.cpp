@@ -1,3 +1,4 @@
+#include "log/header_names.hpp"
 #include "relay/message/message.hpp"
 
 #include "relay/message/celery.hpp"
@@ -76,6 +77,11 @@ void set_headers(Headers &headers, const EventView &event, const LogIdentity &lo
     if (!event.headers)
         return;
     append_header_object(headers, *event.headers); // of other names: log/header_names.hpp
+    std::erase_if(headers, [](const auto &header) {
+        const auto *field = std::get_if<std::string>(&header.second);
+        return field != nullptr && field->size() > longest_copied_header &&
+               header.first.starts_with(log::former_header_prefix);
+    });
     for (auto &[name, value] : headers)
         defuse(name, value);
 }

@@ -8,9 +8,10 @@ namespace outbox::webhook {
 namespace {
 
 // A rule can give TRUNCATE any verb, so only the payload tells. The second form has been stored as jsonb at a source.
+// A tenant gets outbox.uncaptured with that payload too.
 bool is_truncation(const log::EventView &event)
 {
-    return event.entity_type && !event.entity_id &&
+    return event.entity_type && !event.entity_id && event.event_type != "outbox.uncaptured" &&
            (event.payload == R"({"data":{},"previous_attributes":{}})" ||
             event.payload == R"({"data": {}, "previous_attributes": {}})");
 }

@@ -1,4 +1,4 @@
-"""When a row moves to another tenant, that tenant's webhooks see none of its old values."""
+"""When a row moves to another tenant, neither tenant's webhooks see a value of the other, and the former one loses the row."""
 
 import json
 import random
@@ -119,3 +119,92 @@ def test_a_merged_event_has_no_initiator_of_another_tenant_and_a_slug_is_no_move
                   UPDATE t SET tenant = 7, note = 'secret' WHERE id = 2; DELETE FROM t WHERE id = 2""")
     bodies = b"".join(request.body for request in receiver.wait(3))
     assert b"secret" not in bodies and b"acme" in bodies
+
+
+def seen_by(receiver, name):
+    """In the order of the log."""
+    events = sorted((request.json for request in receiver.accepted(f"/{name}")), key=lambda event: event["id"])
+    return [(event["event_type"], event["payload"]["data"]) for event in events]
+
+
+def track(pg, rule, table="t"):
+    pg.execute("SELECT outbox.track(%s, %s)", (table, json.dumps({"workspace_id": "tenant"} | rule)))
+
+
+KIND = "(coalesce($1, $2)).note"
+
+
+@pytest.mark.parametrize("rule, removal, arrival", [
+    ({"columns": ["id"], "initiator_id": "note"}, "t.deleted", "t.updated"),
+    ({"verbs": {"update": None}}, "t.deleted", "t.created"),
+    ({"variant": KIND, "verbs": {"delete": "gone"}}, "old.gone", "new.updated"),
+    ({"condition": "tenant = 7"}, "t.deleted", None)])
+def test_the_former_tenant_gets_only_the_key_and_others_get_one_event(brokerless, receiver, rule, removal, arrival):
+    pg = brokerless
+    pg.execute(TABLES + "; INSERT INTO t VALUES (1, 7, 1, 'old')")
+    track(pg, rule)
+    create_webhook(pg, receiver, "all", critical=True)
+    create_webhook(pg, receiver, "former", workspace_id=7, event_types=removal)
+    create_webhook(pg, receiver, "new", workspace_id=8)
+    pg.execute("UPDATE t SET tenant = 8, note = 'new'")
+    wait_delivered(pg)
+    assert seen_by(receiver, "former") == [(removal, {"id": 1})]
+    event = receiver.accepted("/former")[0].json
+    assert (event["workspace_id"], event["initiator_id"]) == ("7", None)
+    assert [[kind for kind, _ in seen_by(receiver, name)] for name in ("all", "new")] == [
+        [arrival or removal], [arrival] if arrival else []]
+    traced = pg.execute("SELECT name FROM outbox.trace_event(%s::uuid) WHERE kind = 'webhook' ORDER BY 1", (event["event_id"],))
+    assert traced == [("all",), ("former",), *([("new",)] if arrival else [])]
+
+
+@pytest.mark.parametrize("serialize, change", [
+    ("commit", "UPDATE t SET note = 'own'; UPDATE t SET tenant = 8; INSERT INTO tags VALUES (1, 'secret'); DELETE FROM t"),
+    ("commit", "UPDATE t SET note = 'own'; UPDATE t SET tenant = 8, project_id = 2; INSERT INTO tags VALUES (1, 'secret')"),
+    (True, """WITH gone AS (DELETE FROM t RETURNING id), tagged AS (INSERT INTO tags VALUES (1, 'secret'))
+              INSERT INTO t SELECT id, 8, 1 FROM gone""")],
+    ids=["then deleted", "to another partition", "replaced in one statement"])
+def test_a_query_that_runs_after_the_row_has_left_tells_the_former_tenant_nothing(brokerless, receiver, serialize, change):
+    pg = brokerless
+    pg.execute("""CREATE TABLE t (id int, tenant int, project_id int, note text, PRIMARY KEY (id, project_id))
+                      PARTITION BY LIST (project_id);
+                  CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE t2 PARTITION OF t DEFAULT;
+                  CREATE TABLE tags (t_id int, tag text); INSERT INTO t VALUES (1, 7, 1)""")
+    track(pg, {"entity_id": "id", "serialize": serialize,
+               "enrich": {"tag": "SELECT tag FROM tags WHERE t_id = (coalesce($1, $2)).id"}})
+    create_webhook(pg, receiver, "former", workspace_id=7)
+    pg.execute(change)
+    wait_delivered(pg)
+    assert seen_by(receiver, "former") == [("t.deleted", {"id": 1})]
+
+
+@pytest.mark.parametrize("rule", ["plain", "hidden tenant", "coalescing"])
+def test_reconcile_tells_the_former_tenant(brokerless, receiver, rule):
+    pg = brokerless
+    pg.execute(TABLES + "; ALTER TABLE t ADD updated_at timestamptz DEFAULT now(); CREATE TABLE divisor AS SELECT 1 AS n")
+    track(pg, RULES[rule] | {"ignore": ["updated_at"], "on_failure": "record", "enrich": {"one": "SELECT 1 / n FROM divisor"}})
+    pg.execute("INSERT INTO t SELECT generate_series(1, 4), 7")
+    create_webhook(pg, receiver, "former", workspace_id=7)
+    create_webhook(pg, receiver, "new", workspace_id=8)
+    pg.execute("SET LOCAL session_replication_role = replica; UPDATE t SET tenant = 8, updated_at = now() WHERE id = 1")
+    pg.execute("UPDATE divisor SET n = 0; UPDATE t SET tenant = 8 WHERE id IN (2, 3); DELETE FROM t WHERE id = 4")
+    pg.execute("UPDATE divisor SET n = 1; DELETE FROM t WHERE id = 3; INSERT INTO t VALUES (4, 8)")
+    pg.execute("SELECT outbox.reconcile('t', since => now() - interval '1 hour')")
+    wait_delivered(pg)
+    assert sorted((kind, data["id"]) for kind, data in seen_by(receiver, "former")) == [("t.deleted", key) for key in (1, 2, 3, 4)]
+    assert {data["id"]: kind != "t.deleted" for kind, data in seen_by(receiver, "new")} == {1: True, 2: True, 3: False, 4: True}
+
+
+def test_an_event_of_a_whole_table_reaches_each_tenant_that_can_have_rows_in_it(brokerless, receiver):
+    pg = brokerless
+    pg.execute(";".join(f"CREATE TABLE {table} (id int PRIMARY KEY, tenant int)" for table in "tab"))
+    pg.execute("CREATE TABLE internal (id int PRIMARY KEY); SELECT outbox.track('internal'); INSERT INTO b VALUES (1, 7)")
+    for table, entity in ("t", "t"), ("a", "shared"), ("b", "shared"):
+        track(pg, {"entity": entity}, table)
+    create_webhook(pg, receiver, "workspace", workspace_id=7)
+    create_webhook(pg, receiver, "project", project_id=1)
+    pg.execute("TRUNCATE t, internal, a")
+    create_webhook(pg, receiver, "mirror", workspace_id=7, mirror=True)
+    pg.execute("SELECT outbox.capture_off('secret'); INSERT INTO t VALUES (1, 8); INSERT INTO internal VALUES (1)")
+    wait_delivered(pg)
+    assert [seen_by(receiver, name) for name in ("workspace", "project")] == [[("t.truncated", {}), ("outbox.uncaptured", {})], []]
+    assert [(request.json["workspace_id"], request.json["initiator_id"]) for request in receiver.accepted()] == 3 * [("7", None)]

@@ -170,7 +170,15 @@ RETURN outbox.setting_sql(t.rule -> 'initiator_id_setting', coalesce((
 CREATE OR REPLACE FUNCTION outbox.type_sql(rule jsonb, operation text) RETURNS text LANGUAGE sql STABLE
 RETURN quote_nullable((rule ->> 'prefix') || '.' || (rule -> 'verbs' ->> lower(operation)));
 
--- Its value is null if the change makes no event.
+-- Whether an UPDATE takes the row from a workspace or project ("key") to another. Null if the rule has none.
+CREATE OR REPLACE FUNCTION outbox.leaves_sql(old_row text, new_row text, t outbox.tracking, key text) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT format('(%s)', outbox.changed_sql(old_row, new_row, c)) FROM outbox.columns_in(t, key) AS c);
+
+-- Whether the former tenant of a row can be told that it is gone.
+CREATE OR REPLACE FUNCTION outbox.reports_removals(rule jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN rule -> 'entity_id' <> 'null' AND rule #> '{verbs,delete}' NOT IN ('null', rule #> '{verbs,insert}', rule #> '{verbs,update}');
+
+-- Its value is null if the change makes no event. Only an event can tell the former tenant, so a move always makes one.
 CREATE OR REPLACE FUNCTION outbox.event_type_sql(operation text, old_row text, new_row text, t outbox.tracking) RETURNS text
     LANGUAGE sql STABLE
 RETURN CASE
@@ -178,8 +186,12 @@ RETURN CASE
     -- Without a key and without data, the event of a row would look like that of a TRUNCATE.
     WHEN t.rule -> 'entity_id' = 'null' AND NOT EXISTS (SELECT FROM outbox.published_columns(t)) THEN 'NULL'
     WHEN operation = 'UPDATE'
-    THEN format('CASE WHEN %s > %s THEN %s WHEN %s THEN %s END', outbox.state_sql(new_row, t), outbox.state_sql(old_row, t),
-                outbox.type_sql(t.rule, 'DELETE'), outbox.is_news_sql(old_row, new_row, t), outbox.type_sql(t.rule, 'UPDATE'))
+    THEN format('CASE WHEN %s > %s THEN %s%s WHEN %s THEN %s END', outbox.state_sql(new_row, t), outbox.state_sql(old_row, t),
+                outbox.type_sql(t.rule, 'DELETE'),
+                (SELECT ' WHEN ' || string_agg(outbox.leaves_sql(old_row, new_row, t, key), ' OR ')
+                        || format(' THEN coalesce(%s, %s)', outbox.type_sql(t.rule, 'UPDATE'), outbox.type_sql(t.rule, 'INSERT'))
+                   FROM unnest('{workspace_id, project_id}'::text[]) AS key WHERE outbox.reports_removals(t.rule)),
+                outbox.is_news_sql(old_row, new_row, t), outbox.type_sql(t.rule, 'UPDATE'))
     ELSE format('CASE WHEN %s < 2 THEN %s END', outbox.state_sql(CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END, t),
                 outbox.type_sql(t.rule, operation)) END;
 
@@ -219,15 +231,26 @@ RETURN (SELECT format($$
            rows || ', LATERAL ', outbox.payload_sql(operation, source, old_row, t))
           FROM (VALUES (CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END)) AS changed(source));
 
+-- The fields of the event that tells a row's former tenant that it is gone, as in src/log/header_names.hpp.
+CREATE OR REPLACE FUNCTION outbox.removal_sql(old_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN format($$jsonb_strip_nulls(jsonb_build_object(
+                    'outbox-former-event-type', %s, 'outbox-former-entity-id', %s, 'outbox-former-ordering-key', %s,
+                    'outbox-former-workspace-id', %s, 'outbox-former-project-id', %s,
+                    'outbox-former-payload', '{"data":{' || %s || '},"previous_attributes":{}}'))$$,
+              outbox.type_sql(t.rule, 'DELETE'), outbox.key_sql(old_row, t, 'entity_id'), outbox.key_sql(old_row, t, 'ordering_key'),
+              outbox.key_sql(old_row, t, 'workspace_id'), outbox.key_sql(old_row, t, 'project_id'),
+              outbox.members_sql(ARRAY(SELECT format('%L || %s', to_json(name)::text || ':', outbox.json_sql(old_row, c, t.rule))
+                                         FROM outbox.columns_in(t, 'entity_id') AS c)));
+
 -- The headers of an UPDATE, which tell the second server that the old values belong to another tenant. Null without tenants.
 CREATE OR REPLACE FUNCTION outbox.moved_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT format($$CASE WHEN %1$s AND %2$s THEN '{"outbox-moved": "both"}'::jsonb WHEN %1$s THEN '{"outbox-moved": "workspace"}'
-                             WHEN %2$s THEN '{"outbox-moved": "project"}' END$$,
-                      coalesce(min(changed) FILTER (WHERE key = 'workspace_id'), 'false'),
-                      coalesce(min(changed) FILTER (WHERE key = 'project_id'), 'false'))
-          FROM unnest('{workspace_id, project_id}'::text[]) AS key, outbox.columns_in(t, key) AS c,
-               format('(%s)', outbox.changed_sql(old_row, new_row, c)) AS changed
-        HAVING count(*) > 0);
+RETURN (SELECT format($$CASE WHEN %1$s OR %2$s THEN jsonb_build_object(
+                            'outbox-moved', CASE WHEN NOT %2$s THEN 'workspace' WHEN NOT %1$s THEN 'project' ELSE 'both' END)%3$s END$$,
+                      coalesce(workspace, 'false'), coalesce(project, 'false'),
+                      CASE WHEN outbox.reports_removals(t.rule) THEN ' || ' || outbox.removal_sql(old_row, t) END)
+          FROM outbox.leaves_sql(old_row, new_row, t, 'workspace_id') AS workspace,
+               outbox.leaves_sql(old_row, new_row, t, 'project_id') AS project
+         WHERE coalesce(workspace, project) IS NOT NULL);
 
 -- "first_values" is the SQL for id, event_id and event_type.
 CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_row text, first_values text, t outbox.tracking)

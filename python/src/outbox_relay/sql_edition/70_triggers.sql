@@ -274,7 +274,11 @@ BEGIN
             outbox.type_sql(rule, 'TRUNCATE'), outbox.setting_sql(rule -> 'initiator_id_setting', 'NULL'),
             outbox.initiator_type_sql(rule))
         USING rule ->> 'entity', rule ->> 'schema_version',
-              CASE WHEN outbox.is_partial_truncation(target, rule ->> 'entity') THEN '{"outbox-partial": true}'::jsonb END;
+              nullif(jsonb_strip_nulls(jsonb_build_object(
+                  'outbox-partial', nullif(outbox.is_partial_truncation(target, rule ->> 'entity'), false),
+                  'outbox-tenants', CASE WHEN rule -> 'workspace_id' <> 'null' AND rule -> 'project_id' <> 'null' THEN 'both'
+                                         WHEN rule -> 'workspace_id' <> 'null' THEN 'workspace'
+                                         WHEN rule -> 'project_id' <> 'null' THEN 'project' END)), '{}');
     END IF;
 END $$;
 
