@@ -89,3 +89,37 @@ def test_the_extension_of_1_6_and_its_dump(make_server, command, monkeypatch):
         assert columns_of_events(pg, dbname) == expected(columns)
         for payload, given, schema in pg.execute(WITH_SCHEMAS, dbname=dbname):
             assert given == str(version) and Draft7Validator(schema).is_valid(payload), dbname
+
+
+@pytest.mark.long
+def test_the_tenants_of_1_6(make_server, command):
+    def add_schema(name):
+        pg.execute(f"""CREATE SCHEMA {name}; CREATE TABLE {name}.plan AS SELECT '{name}' AS name;
+                       CREATE TABLE {name}.t (id int PRIMARY KEY)""")
+
+    def clone(name):
+        add_schema(name)
+        pg.execute(pg.value("SELECT string_agg(pg_get_triggerdef(oid), ';') FROM pg_trigger WHERE tgrelid = 'template.t'::regclass")
+                   .replace(" template.", f" {name}."))
+
+    pg = make_server(outbox_relay__databases="none")
+    current, pg.bin = pg.bin, releases.programs("1.6")
+    pg.start().install()
+    add_schema("template")
+    pg.execute("""SELECT outbox.track('template.t', '{"enrich": {"plan": "SELECT name FROM plan"}, "serialize": "commit"}');
+                  CREATE TABLE task (id int PRIMARY KEY, project_id int); SELECT outbox.track('task', '{"watch": ["id"]}');
+                  CREATE TABLE note (LIKE task INCLUDING ALL); SELECT outbox.track('note')""")
+    clone("old")
+    pg.bin = current
+    pg.restart().execute("""INSERT INTO template.t VALUES (1); INSERT INTO note VALUES (1, 1); UPDATE note SET project_id = 2;
+                            TRUNCATE note""")
+    command.use(pg)
+    result, = command.json("upgrade", "--check", code=7)
+    assert [(item["check"], item["object"]) for item in result["items"]] == [
+        ("tenant moves", "table public.task"), ("cloned rules", "table old.t")]
+    (pg.directory / "upgrade.sql").write_text(result["sql"])
+    pg.psql("-f", pg.directory / "upgrade.sql")
+    clone("new")
+    pg.execute("INSERT INTO old.t VALUES (1); INSERT INTO new.t VALUES (1)")
+    assert pg.execute("SELECT payload -> 'data' ->> 'plan' FROM outbox.event WHERE entity_type = 't' ORDER BY id") == [
+        ("template",), ("old",), ("new",)]

@@ -59,6 +59,20 @@ SETTINGS = """
       FROM rules, unnest('{initiator_id_setting, initiator_type_setting}'::text[]) AS key,
            jsonb_path_query(rule -> key, '$[*]') AS entry
      WHERE entry #>> '{}' ~ '[^[:alnum:]_$.]|^request[.](jwt[.]claims|headers|cookies)$'"""
+COPIED_RULES = """
+    SELECT 'table ' || copy.name, format('its rule reads the tables of schema %%s', schema),
+           CASE copy.tgname WHEN '!outbox_capture' THEN format('SELECT outbox.alter_rule(%%L, %%L) IS NOT NULL', copy.name,
+                                                               '{"search_path": null}') END
+      FROM rules AS copy, split_part(copy.rule ->> 'search_path', ',', 1) AS schema, rules AS original
+     WHERE original.name = format('%%s.%%I', schema, copy.table_name) AND original.target <> copy.target"""
+SILENT_MOVES = """
+    SELECT 'table ' || name, format('a change of %%I will make an event', tenant), NULL
+      FROM rules, unnest('{workspace_id, project_id}'::text[]) AS key, jsonb_extract_path_text(rule, key) AS tenant
+     WHERE tenant IS NOT NULL AND rule #>> '{verbs,delete}' IS NOT NULL
+       AND (rule #> '{verbs,update}' = 'null'
+            OR CASE WHEN rule -> 'watch' NOT IN ('null', '[]') THEN NOT rule -> 'watch' ? tenant
+                    ELSE rule -> 'ignore' ? tenant OR rule -> 'exclude' ? tenant
+                         OR rule -> 'columns' NOT IN ('null', '[]') AND NOT rule -> 'columns' ? tenant END)"""
 
 
 def as_json(connection: Connection) -> str:
