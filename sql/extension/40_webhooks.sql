@@ -33,7 +33,9 @@ COMMENT ON FUNCTION outbox.passes_webhook_filter IS
 CREATE OR REPLACE FUNCTION outbox.is_partial_truncation(truncated oid, event_type text, entity_type text, initiator_type text) RETURNS boolean
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN
-    PERFORM FROM outbox.webhook WHERE (options ->> 'mirror')::boolean AND outbox.passes_webhook_filter(options, $2, $3, $4) LIMIT 1;
+    PERFORM FROM outbox.webhook
+     WHERE ((options ->> 'mirror')::boolean OR options ?| '{workspace_id, project_id}')
+       AND outbox.passes_webhook_filter(options, $2, $3, $4) LIMIT 1;
     IF NOT FOUND THEN
         RETURN false;
     END IF;
@@ -47,7 +49,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.is_partial_truncation IS
-    'Internal. Whether a mirror subscribes to the event of this TRUNCATE, while another table of its entity type may have rows.';
+    'Internal. Whether a mirror or a tenant subscribes to the event of this TRUNCATE, while another table of its entity type may have rows.';
 
 -- The library has the same default, in src/relay/webhook/webhook_options.hpp.
 CREATE OR REPLACE FUNCTION outbox.half_max_backlog(options jsonb) RETURNS numeric

@@ -23,6 +23,24 @@ COMMENT ON FUNCTION outbox.filter_caveat IS 'Internal. Returns the detail of a t
 
 -- A webhook records only the events that it has not delivered. Any other event that it subscribes to is therefore as far
 -- as the relay for webhooks has got with it, which the caller passes as `queuing`.
+-- The library decides the same, in src/relay/message/tenancy.cpp.
+CREATE OR REPLACE FUNCTION outbox.type_for_tenant(options jsonb, event_type text, workspace_id text, project_id text, headers jsonb)
+    RETURNS text LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN count(*) = 0 THEN event_type
+                WHEN bool_and(coalesce(headers ->> 'outbox-tenants' IN (kind, 'both'), false))
+                THEN CASE WHEN NOT headers ? 'outbox-partial' OR (options ->> 'mirror')::boolean THEN event_type END
+                WHEN bool_or(headers ->> 'outbox-moved' IN (kind, 'both') OR headers ->> 'outbox-moved-on' IN (kind, 'both'))
+                     AND bool_and(own IS NOT DISTINCT FROM headers ->> format('outbox-former-%s-id', kind))
+                THEN headers ->> 'outbox-former-event-type'
+                WHEN bool_or(headers ->> 'outbox-moved-on' IN (kind, 'both')) THEN NULL
+                WHEN bool_and(own IS NOT DISTINCT FROM of_event) THEN event_type END
+      FROM (VALUES ('workspace', options ->> 'workspace_id', workspace_id),
+                   ('project', options ->> 'project_id', project_id)) AS tenant (kind, own, of_event)
+     WHERE own IS NOT NULL
+$$;
+COMMENT ON FUNCTION outbox.type_for_tenant IS
+    'Internal. Returns the type with which a webhook gets an event, or null if the event is not for its tenant.';
+
 CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queuing text, queuing_detail text)
     RETURNS TABLE (name text, state text, since timestamptz, detail text, attempts integer, next_attempt_at timestamptz, last_error text)
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -73,11 +91,11 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
            NULL, NULL, NULL
       FROM outbox.event AS e
       JOIN outbox.webhooks AS w ON coalesce(e.headers ->> 'outbox-to-webhook' = w.webhook_id::text, w.webhook_id < e.id)
+      JOIN LATERAL outbox.type_for_tenant(w.options, e.event_type, e.workspace_id, e.project_id, e.headers) AS seen_type ON seen_type IS NOT NULL
      CROSS JOIN LATERAL (SELECT e.event_type = 'outbox.webhook.ping' AND e.headers ? 'outbox-to-webhook'
-                                OR outbox.passes_webhook_filter(w.options, e.event_type, e.entity_type, e.initiator_type)) AS f (passes)
+                                OR outbox.passes_webhook_filter(w.options, seen_type, e.entity_type, e.initiator_type)) AS f (passes)
      CROSS JOIN LATERAL outbox.filter_caveat($3, $2, (SELECT filter_changed_at FROM outbox.webhook WHERE webhook_id = w.webhook_id)) AS caveat
      WHERE e.id = $2 AND e.event_id = $1 AND $3 IS NOT NULL AND w.webhook_id NOT IN (SELECT webhook_id FROM unfinished UNION ALL SELECT webhook_id FROM unsent)
-       AND (w.workspace_id IS NULL OR w.workspace_id = e.workspace_id) AND (w.project_id IS NULL OR w.project_id = e.project_id)
 $$;
 COMMENT ON FUNCTION outbox.trace_webhooks IS 'Internal. The part of outbox.trace_event() that concerns webhooks.';
 

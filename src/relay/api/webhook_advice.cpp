@@ -66,9 +66,6 @@ std::optional<CopyMistake> mistake_with(const webhook::Options &options, const R
     };
     const webhook::Route route = route_for(type.name);
     if (type.operation == "truncate") {
-        if (options.mirror && !(options.workspace_id.empty() && options.project_id.empty()))
-            return CopyMistake{"have no tenant, so a TRUNCATE does not reach this mirror",
-                               "Empty the table with DELETE."};
         if (options.mirror && !options.requests.empty() && route == route_for(type.name + "-other"))
             return CopyMistake{"have no request of their own, so a TRUNCATE may not empty the copy",
                                "Map this type to the API's request that deletes all documents."};

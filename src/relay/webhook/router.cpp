@@ -2,7 +2,6 @@
 
 #include "base/deleter.hpp"
 #include "base/json_reader.hpp"
-#include "log/header_names.hpp"
 #include "pg/compat.hpp"
 #include "pg/guard.hpp"
 #include "relay/message/audience.hpp"
@@ -40,15 +39,6 @@ Delivery delivery_of(const Config &config, const log::EventView &event, std::sha
             .origin = Origin::of(event.workspace_id.value_or(""), event.event_type)};
 }
 
-// Whether the header says that the row has changed the tenant which this webhook has. One of a workspace still sees a
-// move between its projects.
-bool crosses_tenant(const Options &options, const log::EventView &event, const char *header)
-{
-    const auto moved = relay::find_header<std::string>(event, header);
-    return moved && ((*moved != "project" && !options.workspace_id.empty()) ||
-                     (*moved != "workspace" && !options.project_id.empty()));
-}
-
 // Whether a JSON string stands for the name. An outbox table's payload may spell it with escapes.
 bool spells(std::string_view string, std::string_view name)
 try {
@@ -57,9 +47,9 @@ try {
     return false; // half of a surrogate pair, which the type json accepts
 }
 
-// Puts {} in place of "previous_attributes", and of "data" if that is hidden. All other bytes stay as they are. The
+// Puts {} in place of "previous_attributes". All other bytes stay as they are. The
 // server's lexer takes whatever the type json does, and needs no stack for nested values.
-std::string without_row_values(std::string_view payload, bool hides_data)
+std::string without_old_values(std::string_view payload)
 {
     JsonLexContext *lexer = pg::call([&] { return pg::compat::make_json_lexer(payload); });
     const std::unique_ptr<void, Deleter<pfree>> freed(lexer);
@@ -72,7 +62,7 @@ std::string without_row_values(std::string_view payload, bool hides_data)
             return result.append(copied, payload.data() + payload.size());
         const std::string_view token(lexer->token_start, lexer->token_terminator);
         if (depth == 1 && token == ":") {
-            is_hidden = spells(previous, "previous_attributes") || (hides_data && spells(previous, "data"));
+            is_hidden = spells(previous, "previous_attributes");
             if (is_hidden)
                 result.append(copied, token.data() + token.size()).append("{}");
         } else if (depth == 1 && is_hidden && (token == "," || token == "}")) {
@@ -84,16 +74,19 @@ std::string without_row_values(std::string_view payload, bool hides_data)
     return "{}"; // what cannot be read might show the other tenant's values
 }
 
-// The event without what may belong to another tenant; nullopt if the webhook may see all. It points into `payload`.
-std::optional<log::EventView> redacted(const Options &options, log::EventView event, std::string &payload)
+relay::SeenEvent seen_by(const Options &options, const relay::Tenancy &event)
 {
-    const bool hides_data = crosses_tenant(options, event, log::moved_on_header);
-    if (!hides_data && !crosses_tenant(options, event, log::moved_header))
-        return std::nullopt;
-    payload = without_row_values(event.payload, hides_data);
-    event.payload = payload;
-    event.initiator_id.reset();
-    return event;
+    return event.seen_by({options.workspace_id, options.project_id, options.mirror});
+}
+
+// The event without what may belong to another tenant. It may point into `payload`.
+log::EventView redacted(relay::SeenEvent seen, std::string &payload)
+{
+    if (seen.hides_previous) {
+        payload = without_old_values(seen.event.payload);
+        seen.event.payload = payload;
+    }
+    return seen.event;
 }
 
 } // namespace
@@ -122,23 +115,36 @@ void Router::unlist(WebhookId id)
     by_tenant_.erase(std::find_if(first, end, [&](const auto &entry) { return entry.second->id == id; }));
 }
 
-std::vector<const Config *> Router::receivers(const log::EventView &event) const
+std::vector<const Config *> Router::receivers(const log::EventView &event, const relay::Tenancy &tenancy) const
 {
+    const auto matches = [&](const Config &config) {
+        return config.options.matches(seen_by(config.options, tenancy).event);
+    };
     std::vector<const Config *> found;
     if (const auto only = relay::integer_header(event, relay::to_webhook_header)) {
         const auto endpoint = scheduler_.endpoints().find(*only);
         if (endpoint != scheduler_.endpoints().end() &&
-            (event.event_type == ping_type || endpoint->second.config.options.matches(event)))
+            (event.event_type == ping_type || matches(endpoint->second.config)))
             found.push_back(&endpoint->second.config);
         return found;
     }
-    const std::array<std::string_view, 3> tenants{"", event.workspace_id.value_or(""), event.project_id.value_or("")};
+    const auto add = [&](auto entry, auto end) {
+        for (; entry != end; ++entry)
+            if (event.id.value > entry->second->id && matches(*entry->second))
+                found.push_back(entry->second);
+    };
+    if (tenancy.concerns_all_tenants()) {
+        add(by_tenant_.begin(), by_tenant_.end());
+        return found;
+    }
+    const std::array<std::string_view, 5> tenants{"", event.workspace_id.value_or(""), event.project_id.value_or(""),
+                                                  tenancy.former_workspace_id().value_or(""),
+                                                  tenancy.former_project_id().value_or("")};
     for (const std::string_view &tenant : tenants) {
         if (&tenant != std::ranges::find(tenants, tenant))
             continue; // an earlier one is equal, and has found the same webhooks
-        for (auto [entry, end] = by_tenant_.equal_range(tenant); entry != end; ++entry)
-            if (event.id.value > entry->second->id && entry->second->options.matches(event))
-                found.push_back(entry->second);
+        const auto [first, end] = by_tenant_.equal_range(tenant);
+        add(first, end);
     }
     return found;
 }
@@ -155,16 +161,19 @@ std::shared_ptr<const Content> Router::encode(const log::EventView &event, relay
 
 std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTime now)
 {
-    const std::vector<const Config *> configs = receivers(event);
+    const relay::Tenancy tenancy(event);
+    const std::vector<const Config *> configs = receivers(event, tenancy);
     std::array<std::shared_ptr<const Content>, relay::body_names.size()> contents;
     for (const Config *config : configs) {
         if (event.event_type == disabled_type && !scheduler_.endpoints().at(config->id).active())
             continue; // it would arrive when it is no longer true
-        if ((!was_parked || config->options.withholds(event)) && !scheduler_.admit(config->id, event, now))
+        const relay::SeenEvent seen = seen_by(config->options, tenancy);
+        if ((!was_parked || config->options.withholds(event)) && !scheduler_.admit(config->id, seen.event, now))
             continue;
-        std::string payload;
-        if (const auto own = redacted(config->options, event, payload)) {
-            scheduler_.add(delivery_of(*config, *own, encode(*own, config->options.body)), now);
+        if (!seen.is_original) {
+            std::string payload;
+            const log::EventView own = redacted(seen, payload);
+            scheduler_.add(delivery_of(*config, own, encode(own, config->options.body)), now);
             continue;
         }
         auto &content = contents[static_cast<std::size_t>(config->options.body)];
@@ -178,10 +187,12 @@ std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTi
 void Router::catch_up(WebhookId id, const log::EventView &event, WallTime queued_at, WallTime now)
 {
     const Config &config = scheduler_.endpoints().at(id).config;
-    if (event.event_type != ping_type && !config.options.matches_tenant(event))
+    const relay::Tenancy tenancy(event);
+    const relay::SeenEvent seen = seen_by(config.options, tenancy);
+    if (event.event_type != ping_type && !config.options.matches_tenant(seen.event))
         return;
     std::string payload;
-    const log::EventView shown = redacted(config.options, event, payload).value_or(event);
+    const log::EventView shown = redacted(seen, payload);
     Delivery delivery = delivery_of(config, shown, encode(shown, config.options.body));
     delivery.queued_at = queued_at;
     scheduler_.add(std::move(delivery), now);

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "relay/message/log_identity.hpp"
+#include "relay/message/tenancy.hpp"
 #include "relay/webhook/scheduler.hpp"
 
 namespace outbox::webhook {
@@ -25,7 +26,7 @@ class Router {
 
   private:
     void unlist(WebhookId id);
-    std::vector<const Config *> receivers(const log::EventView &event) const;
+    std::vector<const Config *> receivers(const log::EventView &event, const relay::Tenancy &tenancy) const;
     std::shared_ptr<const Content> encode(const log::EventView &event, relay::Body body);
 
     Scheduler &scheduler_;

@@ -51,7 +51,9 @@ struct Options {
     bool is_undecided() const { return workspace_id.empty() && project_id.empty() && !wants_all_tenants; }
     bool withholds(const log::EventView &event) const
     {
-        return is_undecided() && (event.workspace_id || event.project_id);
+        // A row that has moved to no tenant still has the old values of one.
+        return is_undecided() && (event.workspace_id || event.project_id ||
+                                  event.headers.value_or("").find("\"outbox-moved\"") != std::string_view::npos);
     }
 
     bool matches_tenant(const log::EventView &event) const

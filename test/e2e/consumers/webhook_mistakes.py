@@ -18,7 +18,6 @@ MISTAKES = [
     ({"requests": {"pair.deleted": "DELETE /{entity_id}"}}, "a composite key"),
     ({"body": "batch", "transform": "lines"}, "into a JSON array"),
     ({"mirror": True, "entities": "shared"}, "several tables"),
-    ({"mirror": True, "entities": "t", "workspace_id": 1}, "have no tenant"),
     ({"mirror": True, "entities": "pair"}, "when a row's key changes"),
     ({"mirror": True, "entities": "t", "requests": {"t.*": "POST /doc"}}, "no request of their own"),
     ({"mirror": True, "entities": "t", "requests": {"*": "PUT /{entity_id}", "*.truncated": "DELETE /all"}}, None),

@@ -120,3 +120,12 @@ def test_a_new_tenant_also_applies_to_stored_deliveries_and_dead_letters(brokerl
     alter_webhook(pg, "a", workspace_id=1)
     assert received(pg, receiver, "a") == [1, 6]
     assert pg.execute("SELECT body, skipped FROM outbox.webhook_delivery") == [('{"payload": 3}', True)]
+
+
+def test_the_move_of_a_row_to_no_tenant_waits_too(brokerless, receiver):
+    pg = brokerless
+    create_webhook(pg, receiver, "w")
+    pg.execute("CREATE TABLE moved (id int PRIMARY KEY, workspace_id int); INSERT INTO moved VALUES (1, 7)")
+    pg.execute("SELECT outbox.track('moved'); UPDATE moved SET workspace_id = NULL")
+    wait_until(lambda: receiver.requests or pg.value("SELECT deferred FROM outbox.webhooks"))
+    assert receiver.requests == []

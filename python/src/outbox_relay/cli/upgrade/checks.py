@@ -169,12 +169,18 @@ OF_RULES = (
     Check("2.0", "initiator settings",
           "2.0 takes no JSON object for an initiator, and refuses a new rule with an entry that names no setting. To take one "
           'member of a JSON setting, write "request.jwt.claims->>sub".', rules.SETTINGS),
+    Check("2.0", "tenant moves",
+          "2.0 makes an event whenever a row changes its tenant, so that the former tenant learns that the row is gone. If such "
+          'a column is no tenant, set "workspace_id" or "project_id" to null in the rule.', rules.SILENT_MOVES),
 )
 CHECKS = (
     *OF_RULES,
     Check("2.0", "deferrable keys",
           "2.0 merges each transaction's changes of a row in these tables, so that a copy loses no row. Each alter_rule() below "
           "keeps one event per change. Remove it unless your receivers need that.", rules.DEFERRABLE_KEYS),
+    Check("2.0", "cloned rules",
+          "These rules seem to be copies that still read their template. Each alter_rule() below makes one read its own schema. "
+          'If its "search_path" has further schemas, name them again.', rules.COPIED_RULES),
     Check("2.0", "tenants",
           "These webhooks have no tenant, and do not say that they want all. Each alter_webhook() below keeps sending the "
           "events of all tenants, and makes the webhook critical. For a customer's webhook, give it the workspace_id instead.",
