@@ -31,9 +31,10 @@ COMMENT ON FUNCTION outbox.is_dormant IS
     'in the log.';
 
 CREATE OR REPLACE VIEW outbox.default_exchange_users AS
-    SELECT name, paused, name = 'default' AND NOT options ? 'exchange' AS is_unnamed,
-           name = 'default' AND NOT options ? 'exchange' AND log_id NOT IN (TABLE outbox.exchange_claim) AS waits
-      FROM outbox.relay JOIN outbox.installation USING (log_id)
+    SELECT name, paused, is_unnamed, lacks_claim, is_unnamed AND lacks_claim AS waits
+      FROM outbox.relay JOIN outbox.installation USING (log_id),
+           LATERAL (SELECT name = 'default' AND NOT options ? 'exchange',
+                           name = 'default' AND log_id NOT IN (TABLE outbox.exchange_claim)) AS d (is_unnamed, lacks_claim)
      WHERE coalesce(options ->> 'exchange' = 'outbox', NOT options ? 'task') AND NOT options ?| '{server, handler, webhooks, consumer}';
 COMMENT ON VIEW outbox.default_exchange_users IS
     'Internal. The relays to the exchange "outbox" at outbox_relay.amqp_url, and whether each waits for outbox.exchange_claim.';

@@ -131,6 +131,10 @@ BEGIN
             is_skipped := FOUND;
             IF NOT is_skipped AND EXISTS (SELECT FROM outbox.webhook_deferred
                                            WHERE webhook_id = destination AND ids && (SELECT outbox.numbers_in_log(event))) THEN
+                IF (SELECT state FROM outbox.webhooks WHERE webhook_id = destination) = 'holding' THEN
+                    RAISE object_not_in_prerequisite_state USING MESSAGE = format('webhook "%s" needs a tenant first', name),
+                          HINT = 'Set its option "workspace_id" or "project_id", or "critical": true if it may see all tenants.';
+                END IF;
                 RAISE object_not_in_prerequisite_state USING MESSAGE = format('event %s still waits for room in the backlog of webhook "%s"', event, name),
                       HINT = 'Skip the event that blocks the backlog, or raise max_backlog first.';
             END IF;

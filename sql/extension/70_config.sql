@@ -33,7 +33,7 @@ CREATE OR REPLACE FUNCTION outbox.config_entries() RETURNS TABLE (section text, 
 $$;
 COMMENT ON FUNCTION outbox.config_entries IS 'Internal. Lists the entries of the configuration, each with its secrets apart.';
 
--- In another database, a role in the document would count as chosen. So an export leaves out one that a destination waits for.
+-- In another database, a role in the document would count as chosen. So an export leaves out a superuser that was not.
 CREATE OR REPLACE FUNCTION outbox.config_document(secrets boolean, is_export boolean) RETURNS jsonb
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH waiting AS (SELECT CASE kind WHEN 'inbox' THEN 'inboxes' ELSE kind || 's' END, name FROM outbox.roles_needed())
@@ -41,7 +41,10 @@ CREATE OR REPLACE FUNCTION outbox.config_document(secrets boolean, is_export boo
            || coalesce(jsonb_object_agg(section, CASE section WHEN 'archive' THEN entries -> '' ELSE entries END), '{}')
       FROM (SELECT section, jsonb_object_agg(name, CASE WHEN $1 THEN shown || e.secrets ELSE shown END) AS entries
               FROM outbox.config_entries() AS e,
-                   LATERAL (SELECT CASE WHEN is_export AND (section, name) IN (TABLE waiting) THEN entry - 'role' ELSE entry END) AS s (shown)
+                   LATERAL (SELECT CASE WHEN is_export AND entry ->> 'role' IN (SELECT rolname FROM pg_roles WHERE rolsuper)
+                                             AND ((section, name) IN (TABLE waiting) OR coalesce(entry ->> 'handler', entry ->> 'transform')
+                                                  NOT IN (SELECT function FROM outbox.trusted_owner))
+                                        THEN entry - 'role' ELSE entry END) AS s (shown)
              GROUP BY section) AS sections
 $$;
 COMMENT ON FUNCTION outbox.config_document IS 'Internal. Joins the entries of the configuration into one document.';

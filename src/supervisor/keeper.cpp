@@ -164,8 +164,10 @@ void Keeper::learn()
     const std::uint32_t changes = relay_changes();
     in_transaction("looking at the relays", [&] {
         awaits_update_ = pg::call([] { return warn_if_update_is_pending(); });
-        if (awaits_update_)
-            return;
+        if (awaits_update_) {
+            worker::remember_data_directory();
+            return reserve_default_exchange();
+        }
         const Oid extension = pg::call([] { return pg::extension_oid(); });
         const Oid known = std::exchange(own_slot().extension, extension);
         gone_ = !OidIsValid(extension) || (OidIsValid(known) && extension != known);
@@ -357,6 +359,10 @@ End Keeper::run()
         if (awaits_update_)
             return End::obsolete; // the update asks for a new keeper
         if (gone_) {
+            {
+                const RegistryLock lock;
+                own_slot().uses_default_exchange = false;
+            }
             release_places({});
             stop_workers();
             return replaced_ ? End::in_order : End::obsolete;

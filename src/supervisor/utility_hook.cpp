@@ -218,6 +218,8 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     const bool may_drop = drops_extension(statement) || drops_objects_of_superuser(statement);
     if (may_drop)
         announce_relay_change_at_commit();
+    if (may_drop && pg::is_update_pending())
+        request_keeper_at_commit(); // its slot may reserve an exchange
     if (subscribes(statement) && !pg::is_update_pending())
         pg::entry(note_subscription);
     const bool restores = restores_extension(statement);

@@ -285,8 +285,10 @@ std::uint32_t relay_changes()
 void request_keeper(Oid database)
 {
     const RegistryLock guard;
-    if (const int slot = claim_slot({WorkerKind::keeper, database}); slot >= 0)
+    if (const int slot = claim_slot({WorkerKind::keeper, database}); slot >= 0) {
+        keeper_entry(slot).enabled = true;
         request_worker(keeper_entry(slot));
+    }
 }
 
 void enable_worker(WorkerSlot &entry)
@@ -348,7 +350,10 @@ void detach_worker(WorkerKind kind, int slot, End end)
         if (end == End::yielded)
             worker::notes::hand_over(entry);
         registry->last_detached_at = Clock::now();
-        if (is_keeper && end == End::obsolete && !entry.requested)
+        const bool is_unwanted = is_keeper && end == End::obsolete && !entry.requested;
+        if (is_unwanted && entry.uses_default_exchange == true)
+            entry.enabled = false; // until request_keeper()
+        else if (is_unwanted)
             release_slots(database);
         else if (!is_keeper && (end == End::obsolete || keeper_of(database) == nullptr))
             release_slot(entry);

@@ -287,9 +287,9 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
         const bool has_new_secret = change_secret(id, changes);
         if (auth != old_auth)
             store_auth(id, auth);
-        if (auth != old_auth || changes_way_to_receiver(old_options, options))
+        if (auth != old_auth || ends_wait_for_role || changes_way_to_receiver(old_options, options))
             pg::query("SELECT outbox.lock_webhook($1, retry => true)", {name});
-        else if (has_new_secret || ends_wait_for_role || may_be_cure(old_options, options))
+        else if (has_new_secret || may_be_cure(old_options, options))
             pg::change("INSERT INTO outbox.webhook_change (webhook_id, retry, retry_now) VALUES ($1, false, true)",
                        {id});
     });

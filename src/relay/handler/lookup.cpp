@@ -152,6 +152,13 @@ std::string settle_role(const std::string &old_options, const std::string &chang
         return options;
     const auto find = [&](const HandlerOptions &given) { return find_function(signature, given).handler; };
     const Handler handler = find({.function = pg::utf8(*function), .role = pg::utf8(*role)});
+    // The trust in a former owner must not pass to this destination if the function returns to that role.
+    log::as_owner([&] {
+        pg::change(
+            "DELETE FROM outbox.trusted_owner WHERE function = $1 AND owner NOT IN (SELECT pg_get_userbyid(proowner)"
+            "  FROM pg_proc WHERE oid IN (to_regprocedure($1 || '(jsonb)'), to_regprocedure($1 || '(jsonb, text)')))",
+            {handler.name});
+    });
     if (!handler.empowers_owner)
         return options;
     if (!is_chosen)

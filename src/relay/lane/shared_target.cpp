@@ -29,6 +29,11 @@ Oid other_database_with(std::size_t target)
     return other;
 }
 
+bool has_broker()
+{
+    return *pg::settings::amqp_url() != '\0';
+}
+
 // Under the registry's lock. With nullopt, it finds a keeper that has yet to look, unless that one keeps failing.
 Oid other_database_that(std::optional<bool> uses_default_exchange)
 {
@@ -45,29 +50,41 @@ Oid other_database_that(std::optional<bool> uses_default_exchange)
 
 bool keep_default_exchange(bool has_events)
 {
-    const auto [is_used, is_wanted] =
-        pg::select<bool, bool>("SELECT bool_or(NOT waits) IS TRUE, bool_or(waits AND NOT paused) IS TRUE"
-                               "  FROM outbox.default_exchange_users")
-            .front();
+    const auto [is_used, waits, is_named] = pg::select<bool, bool, bool>(R"sql(
+        SELECT bool_or(NOT waits) IS TRUE, bool_or(waits AND NOT paused) IS TRUE, bool_or(lacks_claim AND NOT waits) IS TRUE
+          FROM outbox.default_exchange_users)sql")
+                                                .front();
     {
-        const bool has_broker = *pg::settings::amqp_url() != '\0';
         const RegistryLock lock;
-        own_slot().uses_default_exchange = has_broker && is_used;
-        if (!has_broker || !is_wanted || !has_events || OidIsValid(other_database_that(true)))
+        own_slot().uses_default_exchange = is_used;
+        if (!has_broker() || !has_events || !(waits || is_named) || (waits && OidIsValid(other_database_that(true))))
             return true;
-        if (OidIsValid(other_database_that(std::nullopt)))
+        if (waits && OidIsValid(other_database_that(std::nullopt)))
             return false;
         own_slot().uses_default_exchange = true;
     }
     pg::query("INSERT INTO outbox.exchange_claim SELECT log_id FROM outbox.installation ON CONFLICT DO NOTHING");
-    pg::call([] { announce_relay_change_at_commit(); });
+    if (waits)
+        pg::call([] { announce_relay_change_at_commit(); });
     return true;
+}
+
+// Every release has these columns.
+void reserve_default_exchange()
+{
+    const bool has_used = !pg::select<>(R"sql(
+        SELECT FROM outbox.relay
+         WHERE coalesce(options ->> 'exchange' = 'outbox', NOT options ? 'task') AND NOT options ?| '{server, handler, webhooks, consumer}'
+           AND relay_id IN (SELECT relay_id FROM outbox.progress))sql")
+                               .empty();
+    const RegistryLock lock;
+    own_slot().uses_default_exchange = has_used;
 }
 
 bool awaits_default_exchange()
 {
     static pg::Query<> select("SELECT FROM outbox.default_exchange_users WHERE waits");
-    return *pg::settings::amqp_url() != '\0' && !select().empty();
+    return has_broker() && !select().empty();
 }
 
 void forget_target(const LaneContext &lane)
@@ -112,6 +129,6 @@ Datum outbox_default_exchange_user(PG_FUNCTION_ARGS)
     pg::require_preload();
     PG_RETURN_OID(pg::entry([] {
         const relay::RegistryLock lock;
-        return relay::other_database_that(true);
+        return relay::has_broker() ? relay::other_database_that(true) : InvalidOid;
     }));
 }

@@ -12,6 +12,9 @@ namespace outbox::relay {
 // For the keeper, inside a transaction: tells the other keepers whether this database uses the exchange, and makes the
 // claim when there are events. False: another keeper has yet to tell, so the call must be repeated soon.
 bool keep_default_exchange(bool has_events);
+// The first part of that, for a database whose update is pending. Its keeper ends, but keeps its slot if it has told
+// so.
+void reserve_default_exchange();
 // Inside a transaction.
 bool awaits_default_exchange();
 

@@ -91,8 +91,8 @@ def test_a_promoted_standby_waits_only_until_its_primary_is_stopped(pg, standby,
     for restarts in 1, 2:
         wait_until(lambda count=restarts: standby.log_text().count("holding all events") == count)
         assert standby.execute("SELECT * FROM outbox.receive('app', wait => '0')") == [] and receiver.requests == []
-        assert standby.execute("SELECT severity, problem FROM outbox.problems() WHERE relay IS NULL") == [
-            ("degraded", "restored from a backup")]
+        assert standby.value(PROBLEM) == "degraded"
+        assert "no keeper" not in standby.value("SELECT reasons::text FROM outbox.health()")
         with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
             standby.resume_restored()
         if restarts == 1:

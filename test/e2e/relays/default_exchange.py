@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from harness import releases
 from harness.waiting import wait_until
 
 EMIT = "SELECT outbox.emit('from.a.test', '{}')"
@@ -43,6 +44,26 @@ def test_a_test_database_waits_until_it_names_an_exchange(stage):
     pg.execute("""SELECT outbox.alter_relay('default', '{"exchange": "outbox"}')""", dbname="test_app")
     wait_until(lambda: confirmed(pg, "test_app") == 2)
     assert not pg.execute(SHARED, dbname="test_app")
+
+    # It has delivered now, so an older configuration file does not stop it.
+    wait_until(lambda: pg.execute("TABLE outbox.exchange_claim", dbname="test_app"))
+    pg.execute(f"""SELECT outbox.apply_config('{{"relays": {{"default": {{}}}}}}'); {EMIT}""", dbname="test_app")
+    wait_until(lambda: confirmed(pg, "test_app") == 3)
+
+
+def test_production_keeps_its_exchange_while_its_update_is_pending_and_while_it_has_no_broker(make_server, broker):
+    pg = releases.install_catalog(make_server(outbox_relay__amqp_url=broker.url()).start(), releases.LATEST)
+    pg.execute("""INSERT INTO outbox.relay (relay_id, name, log_id) SELECT 1, 'default', log_id FROM outbox.installation;
+                  INSERT INTO outbox.progress (slice, relay_id, lane, seq, done) VALUES (0, 1, 0, 1, pg_current_snapshot())""")
+    pg.restart().execute("CREATE DATABASE test_app")
+    pg.execute("CREATE EXTENSION outbox_relay", dbname="test_app")
+    assert_waits(pg, "test_app")
+    releases.update(pg)
+    wait_until(lambda: pg.pids("outbox_relay keeper", "postgres"))
+    for url in ["", broker.url()] * 5:
+        pg.set(outbox_relay__amqp_url=url)
+        time.sleep(0.1)
+    assert_waits(pg, "test_app")
 
 
 def test_a_partial_dump_waits_even_if_production_names_the_exchange_and_goes_on_when_that_has_left(stage):

@@ -33,7 +33,7 @@ def test_the_default_role_of_a_superusers_call_is_the_functions_owner(pg):
     def role_after(call, *arguments):
         pg.execute(f"SELECT outbox.{call}", [json.dumps(each) for each in arguments])
         assert held(pg) == []
-        return pg.value("SELECT outbox.export_config()")[section][noun]["role"]
+        return pg.value("SELECT options ->> 'role' FROM outbox.destination_state WHERE (kind, name) = (%s, %s)", (kind, noun))
 
     def applied(**options):
         return role_after("apply_config(%s)", {section: {noun: required | options}})
@@ -54,12 +54,13 @@ def test_the_default_role_of_a_superusers_call_is_the_functions_owner(pg):
 
 def test_a_function_that_passes_to_an_ordinary_role_waits_for_its_role(pg, receiver):
     pg.execute("""SELECT outbox.create_relay('a', '{"handler": "own"}')""")
-    create_webhook(pg, receiver, "a", transform="own", transform_timeout=5000)
+    create_webhook(pg, receiver, "a", transform="own", transform_timeout=5000, retry_schedule=[1])
     exported = pg.value("SELECT outbox.export_config()::text")
+    assert "postgres" not in exported       # in another database, it would count as chosen
     pg.execute("ALTER FUNCTION own(jsonb) OWNER TO app; ALTER FUNCTION own(jsonb, text) OWNER TO app")
-    emit(pg, 1, 2)
+    emit(pg, 2)
     wait_until(lambda: pg.execute("SELECT 1 FROM outbox.webhooks, outbox.stats() AS s"
-                                  " WHERE failed > 0 AND relay = 'a' AND s.last_error IS NOT NULL"))
+                                  " WHERE webhooks.state = 'disabled' AND relay = 'a' AND s.last_error IS NOT NULL"))
     details = [detail for detail, in pg.execute("SELECT detail FROM outbox.problems() WHERE problem = 'role needed' ORDER BY 1")]
     assert len(details) == 2 and """outbox.alter_relay('a', '{"role": "app"}')""" in "".join(details)
 
@@ -75,3 +76,12 @@ def test_a_function_that_passes_to_an_ordinary_role_waits_for_its_role(pg, recei
     pg.execute("""SELECT outbox.alter_webhook('a', '{"role": "postgres"}')""")
     assert [request.json for request in receiver.wait(2)] == ["postgres"] * 2 and held(pg) == []
     wait_until(lambda: pg.execute("TABLE calls") == [("app",)] * 2)
+
+
+def test_the_trust_in_an_owner_ends_when_the_function_has_left_it(pg):
+    pg.execute("""SELECT outbox.create_relay('a', '{"handler": "theirs", "role": "postgres"}')""")
+    assert pg.value("SELECT outbox.export_config()")["relays"]["a"]["role"] == "postgres"
+    pg.execute("""SELECT outbox.drop_relay('a');
+                  ALTER FUNCTION theirs(jsonb) OWNER TO postgres; ALTER FUNCTION theirs(jsonb, text) OWNER TO postgres;
+                  SELECT outbox.create_relay('b', '{"handler": "theirs"}'); ALTER FUNCTION theirs(jsonb) OWNER TO app""")
+    assert held(pg) == [("relay", "b")]

@@ -63,6 +63,8 @@ def test_a_webhook_waits_at_the_first_event_with_a_tenant_and_loses_none(brokerl
     assert pg.execute("SELECT * FROM outbox.apply_config(outbox.export_config())") == []
     assert "tenant" in pg.value("SELECT t::text FROM outbox.event, outbox.trace_event(event_id) AS t"
                                 " WHERE payload::text = '2' AND name = 'own'")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="needs a tenant"):
+        pg.execute("SELECT outbox.skip_event('webhook', 'own', event_id::text) FROM outbox.event WHERE payload::text = '2'")
     assert len(receiver.requests) == 2
 
     alter_webhook(pg, "customer", workspace_id=1)
