@@ -70,7 +70,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
     },
     None: {
         "no keeper": "Read the server log, and check outbox_relay.databases and outbox_relay.max_lanes.",
-        "restored from a backup": "If this server replaces the original, call outbox.resume_restored(). In a test copy, resume nothing.",
+        "restored from a backup": "Call outbox.resume_restored() if this server replaces the original, but not in a test copy.",
         "no puller": "Start the second server, or resume its pull. If it is lost, a new one will deliver the kept events.",
         "old kept events": "On the second server, check the pull's keep_for, the paused destinations and the dead letters.",
         "role needed": "Set the option role again, as the detail says. The events wait until then.",
