@@ -43,6 +43,7 @@ ALTER TABLE outbox.webhook_change ADD cancelled_job bigint;
 CREATE TABLE outbox.exchange_claim (
     log_id uuid PRIMARY KEY
 );
+INSERT INTO outbox.exchange_claim VALUES ('00000000-0000-0000-0000-000000000000');
 INSERT INTO outbox.exchange_claim
 SELECT log_id FROM outbox.relay WHERE name = 'default' AND NOT unused AND relay_id IN (SELECT relay_id FROM outbox.progress);
 DROP FUNCTION IF EXISTS outbox.database_sharing_with, outbox.restore_problems;

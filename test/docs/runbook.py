@@ -53,9 +53,10 @@ def consumers_behind(stage):
 
 @contextmanager
 def exchange_shared(stage):
+    stage.pg.execute("CREATE DATABASE first")
+    stage.pg.execute("CREATE EXTENSION outbox_relay; SELECT outbox.emit('t', '{}')", dbname="first")
+    wait_until(lambda: stage.broker.depth(stage.queue))
     stage.write(1)
-    stage.pg.execute("CREATE DATABASE test_app")
-    stage.pg.execute("CREATE EXTENSION outbox_relay; SELECT outbox.emit('t', '{}')", dbname="test_app")
     yield
 
 

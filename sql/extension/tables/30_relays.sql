@@ -57,6 +57,8 @@ COMMENT ON TABLE outbox.dropped_default IS
 CREATE TABLE outbox.exchange_claim (
     log_id uuid PRIMARY KEY
 );
+-- This row allocates the pages, so that a claim needs no space on a full disk.
+INSERT INTO outbox.exchange_claim VALUES ('00000000-0000-0000-0000-000000000000');
 COMMENT ON TABLE outbox.exchange_claim IS
     'Internal. Has this database''s log_id if its relay "default" may publish to the exchange "outbox" without naming it.';
 

@@ -46,7 +46,8 @@ def test_a_test_database_waits_until_it_names_an_exchange(stage):
     assert not pg.execute(SHARED, dbname="test_app")
 
     # It has delivered now, so an older configuration file does not stop it.
-    wait_until(lambda: pg.execute("TABLE outbox.exchange_claim", dbname="test_app"))
+    wait_until(lambda: pg.execute("SELECT 1 FROM outbox.exchange_claim JOIN outbox.installation USING (log_id)",
+                                  dbname="test_app"))
     pg.execute(f"""SELECT outbox.apply_config('{{"relays": {{"default": {{}}}}}}'); {EMIT}""", dbname="test_app")
     wait_until(lambda: confirmed(pg, "test_app") == 3)
 

@@ -75,7 +75,7 @@ def test_a_function_that_passes_to_an_ordinary_role_waits_for_its_role(pg, recei
     assert pg.execute("SELECT changed FROM outbox.apply_config(%s)", (config,)) == [(["role"],)]
     pg.execute("""SELECT outbox.alter_webhook('a', '{"role": "postgres"}')""")
     assert [request.json for request in receiver.wait(2)] == ["postgres"] * 2 and held(pg) == []
-    wait_until(lambda: pg.execute("TABLE calls") == [("app",)] * 2)
+    wait_until(lambda: pg.execute("TABLE calls") == [("app",)] * 3)       # with the event that the webhook was disabled
 
 
 def test_the_trust_in_an_owner_ends_when_the_function_has_left_it(pg):
