@@ -47,6 +47,25 @@ void check_schema(const char *verb, const char *schema)
     }
 }
 
+// The application writes to these tables in any order, so this never waits for one while it holds another.
+void lock_all(List *tables)
+{
+    for (Oid busy = InvalidOid;;) {
+        int locked = 0;
+        while (locked < list_length(tables) &&
+               ConditionalLockRelationOid(list_nth_oid(tables, locked), AccessExclusiveLock))
+            ++locked;
+        if (OidIsValid(busy))
+            UnlockRelationOid(busy, AccessExclusiveLock);
+        if (locked == list_length(tables))
+            return;
+        busy = list_nth_oid(tables, locked);
+        while (locked > 0)
+            UnlockRelationOid(list_nth_oid(tables, --locked), AccessExclusiveLock);
+        LockRelationOid(busy, AccessExclusiveLock);
+    }
+}
+
 // The rules of the schema's own tables follow it, unless their SQL has its name. The lock waits for the transactions
 // whose pending events would still look for the old name.
 void follow_own_schema(const RenameStmt &rename)
@@ -56,12 +75,17 @@ void follow_own_schema(const RenameStmt &rename)
     for (const RuleText &rule : all_rule_texts())
         if (get_rel_namespace(rule.table) == schema)
             tables = lappend_oid(tables, rule.table);
+    List *rules = NIL;
+    List *with_sql = NIL;
     ListCell *cell = nullptr;
-    foreach (cell, stored_rules(tables)) {
+    foreach (cell, stored_rules(tables))
+        if (auto *stored = static_cast<StoredRule *>(lfirst(cell)); stored->rule.has_sql()) {
+            rules = lappend(rules, stored);
+            with_sql = lappend_oid(with_sql, stored->rule.table);
+        }
+    lock_all(with_sql);
+    foreach (cell, rules) {
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
-        if (!stored.rule.has_sql())
-            continue;
-        LockRelationOid(stored.rule.table, AccessExclusiveLock);
         if (const ErrorData *error = try_rule(stored))
             refuse_schema_change("rename", rename.subname, stored,
                                  psprintf(R"(Trigger "%s" would raise: %s.)", stored.trigger.tgname, error->message));

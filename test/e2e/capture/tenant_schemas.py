@@ -2,12 +2,14 @@
 
 import re
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
 
 from harness import roles, virtualenvs
 from harness.pages import blocks, section
+from harness.waiting import wait_blocked
 
 TABLES = """
     CREATE SCHEMA IF NOT EXISTS {0};
@@ -97,6 +99,19 @@ def test_set_schema_changes_nothing(pg):
     pg.execute("INSERT INTO acme.account VALUES (1); INSERT INTO acme.issue VALUES (1); INSERT INTO template.tag VALUES (1, 'bug')")
     assert pg.execute("SELECT payload -> 'data' FROM outbox.event ORDER BY id") == [
         ({"id": 1, "plan": "of the template"},), ({"id": 1, "tags": ["bug"]},)]
+
+
+@pytest.mark.parametrize("first, second", [("account", "other"), ("other", "account")])
+def test_the_rename_of_a_schema_deadlocks_no_writer(pg, first, second):
+    pg.execute("""CREATE TABLE template.other (id int PRIMARY KEY);
+                  SELECT outbox.track('template.other', '{"enrich": {"plan": "SELECT name FROM plan"}}')""")
+    with pg.connect(autocommit=False) as writer, pg.connect() as migration, ThreadPoolExecutor() as pool:
+        writer.execute(f"INSERT INTO template.{first} VALUES (50)")
+        renamed = pool.submit(migration.execute, "ALTER SCHEMA template RENAME TO acme")
+        wait_blocked(pg, migration.info.backend_pid)
+        writer.execute(f"INSERT INTO template.{second} VALUES (50)")
+        writer.commit()
+        renamed.result()
 
 
 def test_a_schema_whose_name_is_in_the_sql_is_not_renamed(pg):
