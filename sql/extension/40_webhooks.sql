@@ -36,7 +36,9 @@ BEGIN
     PERFORM FROM outbox.webhook
      WHERE ((options ->> 'mirror')::boolean OR options ?| '{workspace_id, project_id}')
        AND outbox.passes_webhook_filter(options, $2, $3, $4) LIMIT 1;
-    IF NOT FOUND THEN
+    -- A replay can bring the event to a tenant that subscribes later.
+    IF NOT FOUND AND NOT EXISTS (SELECT FROM outbox.rules
+                                  WHERE target = truncated AND jsonb_strip_nulls(rule) ?| '{workspace_id, project_id}') THEN
         RETURN false;
     END IF;
     RETURN EXISTS (
@@ -49,7 +51,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.is_partial_truncation IS
-    'Internal. Whether a mirror or a tenant subscribes to the event of this TRUNCATE, while another table of its entity type may have rows.';
+    'Internal. Whether a mirror or a tenant may get the event of this TRUNCATE, while another table of its entity type may have rows.';
 
 -- The library has the same default, in src/relay/webhook/webhook_options.hpp.
 CREATE OR REPLACE FUNCTION outbox.half_max_backlog(options jsonb) RETURNS numeric

@@ -33,7 +33,9 @@ CREATE OR REPLACE FUNCTION outbox.type_for_tenant(options jsonb, event_type text
                      AND bool_and(own IS NOT DISTINCT FROM headers ->> format('outbox-former-%s-id', kind))
                 THEN headers ->> 'outbox-former-event-type'
                 WHEN bool_or(headers ->> 'outbox-moved-on' IN (kind, 'both')) THEN NULL
-                WHEN bool_and(own IS NOT DISTINCT FROM of_event) THEN event_type END
+                WHEN bool_and(own IS NOT DISTINCT FROM of_event)
+                THEN coalesce(min(headers ->> 'outbox-arrival-event-type') FILTER (WHERE headers ->> 'outbox-moved' IN (kind, 'both')),
+                              event_type) END
       FROM (VALUES ('workspace', options ->> 'workspace_id', workspace_id),
                    ('project', options ->> 'project_id', project_id)) AS tenant (kind, own, of_event)
      WHERE own IS NOT NULL

@@ -29,6 +29,15 @@ inline constexpr const char *former_workspace_id_header = "outbox-former-workspa
 inline constexpr const char *former_project_id_header = "outbox-former-project-id";
 inline constexpr const char *former_payload_header = "outbox-former-payload";
 
+// Beside moved_header, the fields for the new tenant, where the rule's queries answer otherwise without the old row.
+inline constexpr const char *arrival_event_type_header = "outbox-arrival-event-type";
+inline constexpr const char *arrival_payload_header = "outbox-arrival-payload";
+
+inline bool is_for_one_tenant(std::string_view name)
+{
+    return name.starts_with(former_header_prefix) || name.starts_with("outbox-arrival-");
+}
+
 inline bool is_own_header(std::string_view name)
 {
     constexpr std::string_view names[] = {"created-at", "entity-type",  "entity-id",      "workspace-id",

@@ -2,6 +2,7 @@
 
 #include "capture/event/statement_tags.hpp"
 #include "capture/event/tenants.hpp"
+#include "pg/pending_update.hpp"
 #include "capture/plan/initiator_settings.hpp"
 #include "capture/plan/payload.hpp"
 #include "capture/plan/payload_limit.hpp"
@@ -67,6 +68,10 @@ void set_payload(CapturePlan *plan, const Change &change, Answers *answers, Rela
         answers->lists = lists_of(*plan, change, purpose);
     const Payload payload = limited_payload(plan, change, answers, table);
     event->payload = payload.json;
+    if (answers != nullptr && unlikely(answers->of_arrival != nullptr)) {
+        answers->of_arrival->lists = answers->lists;
+        set_payload_of_arrival(limited_payload(plan, change, answers->of_arrival, table).json, event);
+    }
     if (unlikely(payload.truncated) && purpose != Purpose::preview)
         stats::count_capture(RelationGetRelid(table), stats::CaptureCount::oversized);
 }
@@ -147,7 +152,8 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
     if (change.operation == Operation::truncate) {
         set_initiator(initiator_of(*plan, {}, {}), event);
         event->payload = empty_payload();
-        mark_tenants(log::tenants_header, plan->tenants, event);
+        if (plan->tenants.any() && !pg::is_update_pending()) // only today's catalog tells whether it is partial
+            mark_tenants(log::tenants_header, plan->tenants, event);
         return true;
     }
 

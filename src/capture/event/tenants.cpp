@@ -1,5 +1,6 @@
 #include "capture/event/tenants.hpp"
 
+#include "capture/event/key_lock.hpp"
 #include "capture/event/own_header.hpp"
 #include "capture/json/jsonb_build.hpp"
 #include "capture/plan/diff.hpp"
@@ -15,7 +16,9 @@ extern "C" {
 #include "catalog/pg_am.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
+#include "utils/hsearch.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 }
 
@@ -130,9 +133,36 @@ HeapTuple holder_of_key(Relation table, TupleTableSlot *row)
     return holder;
 }
 
+// A table's index cannot find an entity that has returned under another key, or in another partition. But if its events
+// wait for the commit, they show its last tenant. Only a delete makes that matter, so the list begins with the first.
+struct LastTenant {
+    std::array<std::uint64_t, 2> entity; // its table, and the hash of its ID
+    std::uint64_t workspace;
+    std::uint64_t project;
+};
+HTAB *last_tenants = nullptr; // in TopTransactionContext
+constexpr long most_last_tenants = 200'000;
+
+LastTenant last_tenant_of(const CapturePlan &plan, const log::NewEvent &event)
+{
+    const auto hash = [&](const text *value) { return key_of(plan.entity_type, pg::view_of(value)).key; };
+    return {{plan.table, hash(event.entity_id)}, hash(event.workspace_id), hash(event.project_id)};
+}
+
+// For an entity whose row is gone. nullopt: no event has brought it back.
+std::optional<Tenants> tenants_of_return(const CapturePlan &plan, const log::NewEvent &event)
+{
+    if (last_tenants == nullptr)
+        return std::nullopt;
+    const LastTenant own = last_tenant_of(plan, event);
+    if (const auto *last = static_cast<LastTenant *>(hash_search(last_tenants, &own.entity, HASH_FIND, nullptr)))
+        return Tenants{.workspace = last->workspace != own.workspace, .project = last->project != own.project};
+    return hash_get_num_entries(last_tenants) < most_last_tenants ? std::nullopt : std::optional(plan.tenants);
+}
+
 // The tenants in which the row has been since the change, or another row that has taken its key. The change has locked
 // both, so only this transaction can have moved them. Usually one look at the stored row shows that it has not.
-Tenants later_tenants(const CapturePlan &plan, const Change &change, Relation table)
+Tenants later_tenants(const CapturePlan &plan, const Change &change, Relation table, const log::NewEvent &event)
 {
     TupleTableSlot *row = change.new_row != nullptr ? change.new_row : change.old_row;
     if (!ItemPointerIsValid(&row->tts_tid) || table->rd_tableam != GetHeapamTableAmRoutine())
@@ -142,11 +172,14 @@ Tenants later_tenants(const CapturePlan &plan, const Change &change, Relation ta
     if (likely(!ItemPointerIsValid(&next)))
         return {};
     HeapTuple latest = holder_of_key(table, row);
-    for (const bool is_gone = latest == nullptr;
-         is_gone && ItemPointerIsValid(&next) && !ItemPointerEquals(&next, &place);
+    const bool is_gone = latest == nullptr;
+    const std::optional<Tenants> of_return = is_gone ? tenants_of_return(plan, event) : std::nullopt;
+    if (of_return && of_return->any())
+        return *of_return;
+    for (; is_gone && ItemPointerIsValid(&next) && !ItemPointerEquals(&next, &place);
          next = successor_of(table, place, &latest)) {
         if (ItemPointerIndicatesMovedPartitions(&next)) // nothing says to which, but the row gets an insert there
-            return plan.reports_removals ? plan.tenants : Tenants{};
+            return plan.reports_removals && !of_return ? plan.tenants : Tenants{};
         place = next;
     }
     if (latest == nullptr)
@@ -160,8 +193,13 @@ Tenants later_tenants(const CapturePlan &plan, const Change &change, Relation ta
     return tenants;
 }
 
-// To the new tenant the row is new, so `data` is made without the old row. To the former one it is deleted. Returns
-// false if data_query cannot do without the old row.
+std::string_view view_of(const StringInfoData &members)
+{
+    return {members.data, static_cast<std::size_t>(members.len)};
+}
+
+// To the new tenant the row is new, so its answers are made without the old row. To the former one it is deleted.
+// Returns false if data_query cannot do without the old row.
 bool answer_for_each_tenant(const CapturePlan &plan, Change change, QueryBatch *batch, Answers *answers,
                             log::NewEvent *event)
 {
@@ -169,14 +207,24 @@ bool answer_for_each_tenant(const CapturePlan &plan, Change change, QueryBatch *
     change.before_unknown = true;
     Answers own{};
     const bool found = answer(plan.queries, change, batch, &own);
-    if (found) {
-        answers->data = own.data;
-        answers->members = own.members;
+    if (found && pg::view_of(own.variant) != pg::view_of(answers->variant)) {
+        const int operation = static_cast<int>(change.operation);
+        add_text_headers(
+            {{log::arrival_event_type_header,
+              pg::view_of(own.variant).empty() ? plan.event_types[operation]
+                                               : event_type_of(text_to_cstring(own.variant), plan.verbs[operation])}},
+            event);
+    }
+    if (found &&
+        (pg::view_of(own.data) != pg::view_of(answers->data) || view_of(own.members) != view_of(answers->members))) {
+        own.previous = answers->previous; // the webhook's lane empties that
+        answers->of_arrival = new (palloc(sizeof(Answers))) Answers(own);
     }
     change.old_row = old_row;
     change.new_row = nullptr;
-    if (plan.queries->has_variant && plan.reports_removals && answer(plan.queries, change, batch, &own))
-        set_variant_of_removal(plan, own.variant, event);
+    if (Answers former{};
+        plan.queries->has_variant && plan.reports_removals && answer(plan.queries, change, batch, &former))
+        set_variant_of_removal(plan, former.variant, event);
     return found;
 }
 
@@ -227,6 +275,33 @@ void mark_move_from(const CapturePlan &plan, const log::NewEvent &former, const 
     }
 }
 
+void note_pending_tenant(const CapturePlan &plan, Operation operation, const log::NewEvent &event)
+{
+    if (!plan.tenants.any() || plan.queries == nullptr || !plan.queries->reads_tables || event.payload != nullptr)
+        return;
+    if (operation == Operation::remove && last_tenants == nullptr) {
+        static MemoryContextCallback forget;
+        forget = {.func = [](void *) { last_tenants = nullptr; }};
+        HASHCTL layout{};
+        layout.keysize = sizeof(LastTenant::entity);
+        layout.entrysize = sizeof(LastTenant);
+        layout.hcxt = TopTransactionContext;
+        last_tenants = hash_create("outbox last tenants", 16, &layout, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+        MemoryContextRegisterResetCallback(TopTransactionContext, &forget);
+    }
+    if (operation == Operation::remove || last_tenants == nullptr)
+        return;
+    const LastTenant last = last_tenant_of(plan, event);
+    const HASHACTION action = hash_get_num_entries(last_tenants) < most_last_tenants ? HASH_ENTER : HASH_FIND;
+    if (auto *entry = static_cast<LastTenant *>(hash_search(last_tenants, &last.entity, action, nullptr)))
+        *entry = last;
+}
+
+void set_payload_of_arrival(const text *payload, log::NewEvent *event)
+{
+    add_text_headers({{log::arrival_payload_header, payload}}, event);
+}
+
 void keep_answers_in_tenant(const CapturePlan &plan, const Change &change, Relation table, QueryBatch *batch,
                             Answers *answers, log::NewEvent *event)
 {
@@ -237,7 +312,7 @@ void keep_answers_in_tenant(const CapturePlan &plan, const Change &change, Relat
         foreign = moved;
     // A merged event has the row's last version.
     if (plan.queries->reads_tables && !plan.coalesces)
-        foreign |= later_tenants(plan, change, table);
+        foreign |= later_tenants(plan, change, table, *event);
     if (answers->data != nullptr)
         foreign |= {.workspace = shows_another_id(answers->data, plan.workspace_id, event->workspace_id, table),
                     .project = shows_another_id(answers->data, plan.project_id, event->project_id, table)};

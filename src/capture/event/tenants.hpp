@@ -24,6 +24,12 @@ void mark_move_from(const CapturePlan &plan, const log::NewEvent &former, const 
 void keep_answers_in_tenant(const CapturePlan &plan, const Change &change, Relation table, QueryBatch *batch,
                             Answers *answers, log::NewEvent *event);
 
+// For the payload that is made of Answers::of_arrival.
+void set_payload_of_arrival(const text *payload, log::NewEvent *event);
+
+// For each event whose queries wait for the commit, in the order of the changes.
+void note_pending_tenant(const CapturePlan &plan, Operation operation, const log::NewEvent &event);
+
 // Sets a header to these kinds of tenant, unless there are none.
 void mark_tenants(const char *header, Tenants tenants, log::NewEvent *event);
 

@@ -57,6 +57,7 @@ struct Answers {
     text *data;               // a JSON object; null: the rule has no data_query
     text *previous;           // the same for previous_query; {} if that has nothing to tell
     const ListMembers *lists; // null: the rule has none
+    Answers *of_arrival;      // for a moved row's new tenant; null: these will do
 };
 
 // Returns false if data_query found no row: there is nothing to tell about. The caller has entered the rule's

@@ -3,6 +3,7 @@
 #include "capture/event/failure.hpp"
 #include "capture/event/key_lock.hpp"
 #include "capture/event/new_event.hpp"
+#include "capture/event/tenants.hpp"
 #include "capture/plan/diff.hpp"
 #include "capture/queue/change_queue.hpp"
 #include "capture/queue/held_events.hpp"
@@ -290,8 +291,10 @@ void queue_event(PendingEvent pending)
         return;
     }
     push(&queue.events, &pending, encode_event);
-    if (at_commit)
+    if (at_commit) {
         queue.keys.add(key_of(pending.event));
+        note_pending_tenant(*pending.plan, pending.operation, pending.event);
+    }
     flush_if_immediate();
 }
 

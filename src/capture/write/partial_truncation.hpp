@@ -6,7 +6,7 @@
 
 namespace outbox::capture {
 
-// Adds log::partial_header to the event if it applies, and if a mirror or a tenant subscribes to the event.
+// Adds log::partial_header to the event if it applies, and if a mirror or a tenant may get the event.
 void mark_if_partial(Oid truncated_table, log::NewEvent *event);
 
 } // namespace outbox::capture

@@ -79,8 +79,7 @@ void set_headers(Headers &headers, const EventView &event, const LogIdentity &lo
     append_header_object(headers, *event.headers); // of other names: log/header_names.hpp
     std::erase_if(headers, [](const auto &header) {
         const auto *field = std::get_if<std::string>(&header.second);
-        return field != nullptr && field->size() > longest_copied_header &&
-               header.first.starts_with(log::former_header_prefix);
+        return field != nullptr && field->size() > longest_copied_header && log::is_for_one_tenant(header.first);
     });
     for (auto &[name, value] : headers)
         defuse(name, value);

@@ -15,8 +15,7 @@ std::string headers_for_tenant(const Headers &headers, std::string_view prefix)
 {
     std::string json = "{";
     for (const auto &[name, value] : headers) {
-        if (!name.starts_with(prefix) || name.starts_with(log::former_header_prefix) ||
-            std::holds_alternative<double>(value))
+        if (!name.starts_with(prefix) || log::is_for_one_tenant(name) || std::holds_alternative<double>(value))
             continue;
         if (json.size() > 1)
             json += ", ";
@@ -104,6 +103,8 @@ SeenEvent Tenancy::seen_by(const Recipient &recipient) const
         seen.project_id = own(recipient.project_id);
         seen.payload = payload_without_values;
     } else {
+        seen.event_type = text(log::arrival_event_type_header).value_or(seen.event_type);
+        seen.payload = text(log::arrival_payload_header).value_or(seen.payload);
         return {.event = seen, .is_original = false, .hides_previous = true};
     }
     seen.headers = without_context_;

@@ -41,7 +41,7 @@ class Tenancy {
 
     const log::EventView &event_;
     Headers headers_;             // empty if the event is the same to all
-    std::string of_change_;       // the headers as JSON, without those for the former tenant
+    std::string of_change_;       // the headers as JSON, without those for one tenant
     std::string without_context_; // nor those that the writer's session has added
 };
 

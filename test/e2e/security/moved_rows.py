@@ -208,3 +208,46 @@ def test_an_event_of_a_whole_table_reaches_each_tenant_that_can_have_rows_in_it(
     wait_delivered(pg)
     assert [seen_by(receiver, name) for name in ("workspace", "project")] == [[("t.truncated", {}), ("outbox.uncaptured", {})], []]
     assert [(request.json["workspace_id"], request.json["initiator_id"]) for request in receiver.accepted()] == 3 * [("7", None)]
+
+
+def test_only_the_new_tenant_gets_the_answers_without_the_old_row(brokerless, receiver):
+    pg = brokerless
+    pg.execute(TABLES + "; INSERT INTO t VALUES (1, 7, 1, 'old')")
+    track(pg, {"columns": ["id"], "variant": "concat($2.note, '_', $1.note)", "enrich": {"was": "$2.note"}})
+    create_webhook(pg, receiver, "all", critical=True)
+    create_webhook(pg, receiver, "new", workspace_id=8, event_types="_new.updated")
+    pg.execute("UPDATE t SET tenant = 8, note = 'new'")
+    wait_delivered(pg)
+    assert [seen_by(receiver, name) for name in ("all", "new")] == [
+        [("old_new.updated", {"id": 1, "was": "old"})], [("_new.updated", {"id": 1, "was": None})]]
+    assert ("new",) in pg.execute("SELECT name FROM outbox.event, outbox.trace_event(event_id)")
+
+
+@pytest.mark.parametrize("layout", ["PRIMARY KEY (tenant, id))", "PRIMARY KEY (id, project_id)) PARTITION BY LIST (project_id);"
+                                    " CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE t2 PARTITION OF t DEFAULT"],
+                         ids=["the key has the tenant", "partitions"])
+def test_an_entity_that_returns_under_another_key_is_withheld_only_if_its_tenant_differs(brokerless, receiver, layout):
+    pg = brokerless
+    pg.execute(f"CREATE TABLE t (id int, tenant int, project_id int, note text, {layout}")
+    pg.execute("INSERT INTO t VALUES (1, 7, 1), (2, 7, 1)")
+    track(pg, {"entity_id": "id", "serialize": "commit", "columns": ["id", "note"], "project_id": None,
+               "enrich": {"now": "SELECT note FROM t WHERE id = (coalesce($1, $2)).id"}})
+    create_webhook(pg, receiver, "w", workspace_id=7)
+    pg.execute("""UPDATE t SET note = 'own'; DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 8, 2, 'secret');
+                  UPDATE t SET project_id = 2 WHERE id = 2""")
+    wait_delivered(pg)
+    seen = seen_by(receiver, "w")
+    assert [event for event in seen if event[1]["id"] == 1] == [("t.deleted", {"id": 1})]
+    assert ("t.updated", {"id": 2, "note": "own", "now": "own"}) in seen
+
+
+def test_a_replay_brings_no_partial_truncate_to_a_later_tenant(brokerless, receiver):
+    pg = brokerless
+    for table in "ab":
+        pg.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, tenant int)")
+        track(pg, {"entity": "shared", "columns": ["id"]}, table)
+    pg.execute("""SELECT outbox.create_relay('keeps', '{"consumer": "postgres"}'); INSERT INTO a VALUES (1, 7); TRUNCATE b""")
+    create_webhook(pg, receiver, "w", workspace_id=7)
+    pg.execute("""SELECT outbox.replay('outbox.webhooks', '{"webhook": "w", "from": "beginning"}')""")
+    wait_delivered(pg)
+    assert seen_by(receiver, "w") == [("shared.created", {"id": 1})]
