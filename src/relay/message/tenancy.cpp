@@ -36,7 +36,9 @@ std::string headers_for_tenant(const Headers &headers, std::string_view prefix)
 
 Tenancy::Tenancy(const log::EventView &event) : event_(event)
 {
-    const auto mentions = [&](std::string_view name) { return event.headers.value_or("").find(name) != name.npos; };
+    const auto mentions = [&](std::string_view name) {
+        return event.headers.value_or("").find(name) != std::string_view::npos;
+    };
     if (!mentions(log::moved_header) && !mentions(log::tenants_header)) // the first also finds moved_on_header
         return;
     append_header_object(headers_, event.headers.value_or("{}"));

@@ -11,7 +11,6 @@ struct Options {
     relay::Filter filter;
     std::string workspace_id; // these two: "" matches every event
     std::string project_id;
-    bool wants_all_tenants = false; // "critical" is explicitly true
     relay::Body body = relay::Body::envelope;
     int batch_events = 50;             // these three: of the body "batch"
     int batch_body_size = 1024 * 1024; // bytes
@@ -21,7 +20,8 @@ struct Options {
     Routes requests;
     HeaderOptions headers;
     std::optional<bool> trace_headers;
-    std::string ca; // PEM
+    std::string ca;                 // PEM
+    bool wants_all_tenants = false; // "critical" is explicitly true
     bool log_requests = false;
     bool mirror = false;
     bool sends_lines = false; // the body "ndjson" is a batch with this
