@@ -86,14 +86,17 @@ def leave_work(stage, release):
 def test_an_upgrade_under_load_fails_no_write_and_loses_no_event(stage, make_server, release):
     pg, current, stage.pg.bin = stage.pg, stage.pg.bin, programs(release)
     events = leave_work(stage, release)
-    before = stored(pg)
+    triggers, *others = stored(pg)
+    # The update removes the name of the table's own schema from a rule, and changes nothing else.
+    expected = [[(*trigger, rule.replace(b'"search_path": "public"', b'"search_path": null')) for *trigger, rule in triggers],
+                *others]
 
     pg.bin = current
     pg.restart()
     with pg.connect(user="app") as app:
         app.execute("SELECT outbox.emit('item.seen', '{}'); INSERT INTO account VALUES (4, 'Ada', 'secret')")
         events += 2 + write(pg, lambda: update(pg))
-        assert stored(pg) == before
+        assert stored(pg) == expected
         assert app.execute("SELECT state FROM lanes").fetchall() == [("paused",)]
 
     if release >= "1.4":
