@@ -65,3 +65,34 @@ CREATE TABLE outbox.trusted_owner (
 
 ALTER TABLE outbox.webhook ADD got_tenant_later boolean NOT NULL DEFAULT false;
 ALTER TABLE outbox.webhook_state ADD held_at timestamptz, ADD screened_for text;
+
+-- Stored deliveries keep their bodies, and need no event.
+ALTER TABLE outbox.webhook_change ADD skip_number bigint, ADD drop_through bigint;
+ALTER TABLE outbox.webhook_delivery ALTER body DROP NOT NULL, ADD event_number bigint, ADD made_by bigint, ADD late boolean NOT NULL DEFAULT false;
+CREATE INDEX webhook_delivery_event ON outbox.webhook_delivery (event_number) WHERE event_number IS NOT NULL;
+ALTER TABLE outbox.webhook_deferred ADD highest_id bigint NOT NULL DEFAULT 9223372036854775807;
+UPDATE outbox.webhook_deferred SET highest_id = (SELECT coalesce(max(id), lowest_id) FROM unnest(ids) AS id);
+DROP FUNCTION IF EXISTS outbox.holds_log;
+
+CREATE TYPE outbox.kept_event AS (
+    id bigint, xid xid8, event_id uuid, event_type text, entity_type text, entity_id text, ordering_key text, payload json,
+    workspace_id text, project_id text, initiator_id text, initiator_type text, schema_version text, headers jsonb, created_at timestamptz
+);
+
+CREATE TABLE outbox.webhook_overflow (
+    lowest_id   bigint              NOT NULL,
+    highest_id  bigint              PRIMARY KEY,
+    stored_at   timestamptz         NOT NULL,
+    webhook_ids bigint[]            NOT NULL,
+    ids         bigint[]            NOT NULL,
+    events      outbox.kept_event[] NOT NULL
+) WITH (autovacuum_vacuum_scale_factor = 0.02, toast_tuple_target = 1024);
+ALTER TABLE outbox.webhook_overflow ALTER ids SET STORAGE MAIN, ALTER events SET STATISTICS 0;
+CREATE INDEX webhook_overflow_range ON outbox.webhook_overflow USING gist (int8range(lowest_id, highest_id, '[]'));
+DO $$
+BEGIN
+    IF 'lz4' = ANY (SELECT unnest(enumvals) FROM pg_catalog.pg_settings WHERE name = 'default_toast_compression') THEN
+        ALTER TABLE outbox.webhook_overflow ALTER events SET COMPRESSION lz4;
+    END IF;
+END
+$$;

@@ -8,11 +8,12 @@ SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted'
                                   'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history', 'trusted_owner',
                                   'pull', 'pull_dead', 'pull_mark', 'pull_problem', 'declared_queue', 'restore_protection', 'restore_pause', 'exchange_claim',
                                   'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state',
-                                  'lost_trigger', 'rewound_source', 'rule_index', 'vacated_name', 'sample', 'scheduled_event', 'undelivered', 'webhook_deferred']
+                                  'lost_trigger', 'rewound_source', 'rule_index', 'vacated_name', 'sample', 'scheduled_event', 'undelivered', 'webhook_deferred',
+                                  'webhook_overflow']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs',
                                  'destinations', 'destination_counters', 'destination_state', 'dead_letters', 'retries', 'scheduled',
-                                 'paused_by_restore', 'default_exchange_users']);
+                                 'paused_by_restore', 'default_exchange_users', 'overflow', 'overflow_held']);
 -- An internal function need not be listed.
 SELECT functions_are('outbox', ARRAY(SELECT proname FROM pg_proc WHERE obj_description(oid, 'pg_proc') LIKE 'Internal.%') || ARRAY[
     'adopt', 'adopted_row', 'alter_relay', 'alter_rule', 'archive_to',
@@ -50,7 +51,7 @@ SELECT functions_are('outbox', ARRAY(SELECT proname FROM pg_proc WHERE obj_descr
     'skips_failed_commits', 'compare_with_source', 'capturing_tables', 'captured_subscriptions', 'stall_of', 'apply_problems',
     'copy_problems', 'mismatch_problems', 'unreplicated_problems',
     'note_filter_change', 'filter_caveat',
-    'event_number', 'record_undelivered', 'undelivered_at', 'is_critical', 'holds_log', 'has_pending_since', 'revive_deliveries', 'discard_deliveries', 'discard_parked',
+    'event_number', 'record_undelivered', 'undelivered_at', 'is_critical', 'has_pending_since', 'revive_deliveries', 'discard_deliveries', 'discard_parked',
     'resting_state', 'warn_if_resting', 'pause_destination', 'resume_destination', 'resume_restored', 'retry_now', 'skip_event', 'relay_to_drain', 'drain_destination',
     'ascii_json', 'sender_failures', 'receive', 'ack_events', 'schedule', 'unschedule', 'note_scheduled',
     'schedule_problems',
@@ -101,7 +102,7 @@ SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension W
     ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive',
           'outbox.inbox', 'outbox.inbox_seen', 'outbox.inbox_parked', 'outbox.webhook', 'outbox.webhook_change',
           'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery', 'outbox.schema_history',
-          'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred', 'outbox.lost_trigger', 'outbox.scheduled_event',
+          'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred', 'outbox.webhook_overflow', 'outbox.lost_trigger', 'outbox.scheduled_event',
           'outbox.vacated_name', 'outbox.restore_protection', 'outbox.declared_queue', 'outbox.trusted_owner'],
     'a dump carries relays, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');

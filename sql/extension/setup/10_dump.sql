@@ -17,5 +17,8 @@ BEGIN
                               outbox.trusted_owner}'::regclass[] LOOP
         PERFORM pg_catalog.pg_extension_config_dump(target, '');
     END LOOP;
+    -- pg_dump appends the condition to its query. So the table also gets the events that webhooks still have in the log.
+    PERFORM pg_catalog.pg_extension_config_dump('outbox.webhook_overflow',
+                                                'WHERE true UNION ALL SELECT * FROM outbox.overflow_of(0, 9223372036854775806)');
 END
 $$;

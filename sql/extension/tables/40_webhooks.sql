@@ -34,7 +34,9 @@ CREATE TABLE outbox.webhook_change (
     skip          uuid,
     reason        text,
     keeps_loss    boolean,
-    cancelled_job bigint
+    cancelled_job bigint,
+    skip_number   bigint,
+    drop_through  bigint
 );
 -- One statement may resume thousands of webhooks, and reads the state of each.
 CREATE INDEX webhook_change_retry ON outbox.webhook_change (webhook_id) WHERE retry;
@@ -46,6 +48,8 @@ COMMENT ON COLUMN outbox.webhook_change.retry_now IS 'Makes its deliveries due, 
 COMMENT ON COLUMN outbox.webhook_change.skip IS 'An event whose pending deliveries become dead, with reason as their error.';
 COMMENT ON COLUMN outbox.webhook_change.keeps_loss IS 'The retry does not clear the report of lost events.';
 COMMENT ON COLUMN outbox.webhook_change.cancelled_job IS 'A job whose deliveries are to be discarded.';
+COMMENT ON COLUMN outbox.webhook_change.skip_number IS 'The id of the event to skip, if that is in outbox.webhook_deferred.';
+COMMENT ON COLUMN outbox.webhook_change.drop_through IS 'The events up to this id are to be dropped, because of max_retained.';
 
 -- These two tables are updated in place, and the free space keeps the updates HOT.
 CREATE TABLE outbox.webhook_state (
@@ -113,7 +117,7 @@ CREATE TABLE outbox.webhook_delivery (
     dead             boolean     NOT NULL,
     event_type       text        NOT NULL,
     content_type     text        NOT NULL,
-    body             text        NOT NULL,
+    body             text,
     first_failed_at  timestamptz,
     headers          text,
     awaits_transform boolean     NOT NULL DEFAULT false,
@@ -129,6 +133,9 @@ CREATE TABLE outbox.webhook_delivery (
     effect           text,
     entity_type      text,
     entity_id        text,
+    event_number     bigint,
+    made_by          bigint,
+    late             boolean     NOT NULL DEFAULT false,
     PRIMARY KEY (id, webhook_id)
 ) WITH (autovacuum_vacuum_scale_factor = 0.02);
 CREATE INDEX webhook_delivery_key ON outbox.webhook_delivery (webhook_id, key_hash, id) WHERE NOT dead;
@@ -143,15 +150,21 @@ CREATE INDEX webhook_delivery_truncation ON outbox.webhook_delivery (webhook_id,
 -- The rows of a mirror that may wait for a truncation.
 CREATE INDEX webhook_delivery_waiting ON outbox.webhook_delivery (webhook_id, entity_type, id)
     WHERE entity_type IS NOT NULL AND next_attempt_at IS NULL;
-COMMENT ON TABLE outbox.webhook_delivery IS 'Pending and dead webhook deliveries.';
+CREATE INDEX webhook_delivery_event ON outbox.webhook_delivery (event_number) WHERE event_number IS NOT NULL;
+COMMENT ON TABLE outbox.webhook_delivery IS
+    'The webhook deliveries that have left outbox.webhook_deferred: they have failed, wait behind others, or are transformed.';
+COMMENT ON COLUMN outbox.webhook_delivery.event_number IS
+    'The id of its event, from which each request is made. If it is null, the row has all that a request needs.';
+COMMENT ON COLUMN outbox.webhook_delivery.body IS 'With event_number, only the result of a transform and a dead letter have one.';
+COMMENT ON COLUMN outbox.webhook_delivery.made_by IS 'A hash of the transform that has made the body. After a change, it is made again.';
+COMMENT ON COLUMN outbox.webhook_delivery.late IS 'It was resent, so a later event of its key may have arrived.';
 COMMENT ON COLUMN outbox.webhook_delivery.next_attempt_at IS 'Null if the delivery is dead, or waits behind another of its key.';
 COMMENT ON COLUMN outbox.webhook_delivery.first_failed_at IS 'The start of its retry schedule. Resuming the webhook clears it.';
 COMMENT ON COLUMN outbox.webhook_delivery.headers IS
-    'The expanded header templates, one per line. The character U+0001 stands for message_id. Lines that begin with a colon '
-    'hold the trace context, and the fields for the option "requests".';
+    'Without event_number: the expanded header templates, one per line. The character U+0001 stands for message_id. Lines that '
+    'begin with a colon hold the trace context, and the fields for the option "requests".';
 COMMENT ON COLUMN outbox.webhook_delivery.awaits_transform IS
-    'The body is still the envelope. The first result will replace it, and each further one gets the next id, which is '
-    'reserved.';
+    'The transform has not run yet. Its first result will be the body, and each further one gets the next id, which is reserved.';
 COMMENT ON COLUMN outbox.webhook_delivery.event_id IS
     'Set only for the second and later results of a transform, whose message_id differs from it.';
 COMMENT ON COLUMN outbox.webhook_delivery.died_at IS 'When it became dead. Meaningless unless it is dead.';
@@ -159,9 +172,9 @@ COMMENT ON COLUMN outbox.webhook_delivery.last_error IS
     'The error that made it dead. outbox.webhook_attempt keeps only the latest errors of a webhook.';
 COMMENT ON COLUMN outbox.webhook_delivery.job_id IS 'The backfill or replay that wrote the event.';
 COMMENT ON COLUMN outbox.webhook_delivery.envelope IS
-    'What the transform has made the body from, once the delivery has had to wait. outbox.resend() transforms it again.';
-COMMENT ON COLUMN outbox.webhook_delivery.part IS 'Its place among the results of the transform, from 0. Set with envelope.';
-COMMENT ON COLUMN outbox.webhook_delivery.has_next_part IS 'It was not the last result. Set with envelope.';
+    'Without event_number: what the transform has made the body from. outbox.resend() transforms it again.';
+COMMENT ON COLUMN outbox.webhook_delivery.part IS 'Its place among the results of the transform, from 0.';
+COMMENT ON COLUMN outbox.webhook_delivery.has_next_part IS 'It was not the last result.';
 COMMENT ON COLUMN outbox.webhook_delivery.skipped IS 'outbox.skip_event() has made it dead.';
 COMMENT ON COLUMN outbox.webhook_delivery.effect IS
     'Set only for a webhook with the option "mirror", like entity_type and entity_id: none, row, replayed row, truncate or '
@@ -174,7 +187,39 @@ CREATE TABLE outbox.webhook_deferred (
     lowest_id  bigint      NOT NULL,
     queued_at  timestamptz NOT NULL DEFAULT now(),
     ids        bigint[]    NOT NULL,
+    -- The default serves the pages of an old dump.
+    highest_id bigint      NOT NULL DEFAULT 9223372036854775807,
     PRIMARY KEY (webhook_id, page)
 ) WITH (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.02);
 COMMENT ON TABLE outbox.webhook_deferred IS
-    'The IDs of events that wait in the log for room in the backlog of a webhook, in the order in which they will be queued.';
+    'The backlog of each webhook, as the IDs of its events in the order in which they will be sent.';
+COMMENT ON COLUMN outbox.webhook_deferred.highest_id IS 'No ID of the page is higher.';
+
+CREATE TYPE outbox.kept_event AS (
+    id bigint, xid xid8, event_id uuid, event_type text, entity_type text, entity_id text, ordering_key text, payload json,
+    workspace_id text, project_id text, initiator_id text, initiator_type text, schema_version text, headers jsonb, created_at timestamptz
+);
+COMMENT ON TYPE outbox.kept_event IS 'Internal. An event outside the log. Dumps have its text form, so its fields never change.';
+
+-- A row has up to 64 events, because PostgreSQL would not compress one of the usual size on its own.
+CREATE TABLE outbox.webhook_overflow (
+    lowest_id   bigint              NOT NULL,
+    highest_id  bigint              PRIMARY KEY,
+    stored_at   timestamptz         NOT NULL,
+    webhook_ids bigint[]            NOT NULL,
+    ids         bigint[]            NOT NULL,
+    events      outbox.kept_event[] NOT NULL
+) WITH (autovacuum_vacuum_scale_factor = 0.02, toast_tuple_target = 1024);
+ALTER TABLE outbox.webhook_overflow ALTER ids SET STORAGE MAIN, ALTER events SET STATISTICS 0;
+CREATE INDEX webhook_overflow_range ON outbox.webhook_overflow USING gist (int8range(lowest_id, highest_id, '[]'));
+DO $$
+BEGIN
+    IF 'lz4' = ANY (SELECT unnest(enumvals) FROM pg_catalog.pg_settings WHERE name = 'default_toast_compression') THEN
+        ALTER TABLE outbox.webhook_overflow ALTER events SET COMPRESSION lz4;
+    END IF;
+END
+$$;
+COMMENT ON TABLE outbox.webhook_overflow IS
+    'The events that webhooks still need after their slice of the log is truncated. Each is stored once.';
+COMMENT ON COLUMN outbox.webhook_overflow.webhook_ids IS 'The webhooks that need any of the events.';
+COMMENT ON COLUMN outbox.webhook_overflow.ids IS 'Those of the events. Both arrays ascend by id.';
