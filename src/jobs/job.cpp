@@ -74,7 +74,8 @@ bool Receiver::has_settled(std::uint64_t xid, log::EventId id) const
         SELECT FROM outbox.relay, generate_series(0, lanes - 1) AS lane
          WHERE relay_id = $1 AND outbox.state_of(relay_id, lane::int2, $2, $3::xid8) <> 'processed'
          UNION ALL
-        (SELECT FROM outbox.webhook_delivery WHERE webhook_id = $4 AND next_attempt_at IS NOT NULL AND attempts = 0 AND id + 0 <= $2
+        (SELECT FROM outbox.webhook_delivery WHERE webhook_id = $4 AND next_attempt_at IS NOT NULL AND attempts = 0
+            AND coalesce(event_number, id) <= $2
           ORDER BY next_attempt_at LIMIT 1)
          LIMIT 1)sql");
     static pg::Query<> deferred(
@@ -91,15 +92,15 @@ bool Receiver::is_paused() const
     return !select({relay_id_, webhook_id_}).empty();
 }
 
-// A job may fill half of a webhook's backlog, so that live events are not deferred. A relay has no such limit. But it
+// A job keeps a webhook's backlog short, because live events wait behind it. A relay has no such limit. But it
 // parks what it cannot deliver, and a job that went on would fill max_parked, which stops live events too.
 int Receiver::room(JobId job_id) const
 {
     if (webhook_id_)
         return std::clamp(options_.max_backlog / 2, 1, options_.max_queue()) -
-               pg::select_value<int>(
-                   "SELECT coalesce(max(backlog), 0)::int FROM outbox.webhook_state WHERE webhook_id = $1",
-                   {webhook_id_});
+               pg::select_value<int>("SELECT coalesce(max(least(backlog + deferred, 1e9)), 0)::int FROM "
+                                     "outbox.webhook_state WHERE webhook_id = $1",
+                                     {webhook_id_});
     static pg::Query<> many_failed(
         "SELECT FROM outbox.parked WHERE relay_id = $1 AND"
         " $2::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') OFFSET $3 - 1 LIMIT 1");

@@ -135,18 +135,6 @@ TEST_F(WebhookTransforms, TheTransformOfABacklogMayFillABatchForTheLingerTime)
     EXPECT_EQ(counts_.published, 1 + 5); // the first request did not wait, and a result takes 200 ms
 }
 
-TEST_F(WebhookTransforms, OnlyAnOverdueResultGetsItsEnvelopeStored)
-{
-    create(1, "slow");
-    const WallTime queued_at = now_.wall;
-    add(1);
-    turn();
-    add(1);
-    EXPECT_EQ(scheduler_.take_changes(queued_at).envelopes.size(), 0U);
-    add(1);
-    EXPECT_EQ(scheduler_.take_changes(now_.wall).envelopes.size(), 1U);
-}
-
 TEST_F(WebhookTransforms, ATimeoutPausesItsEndpoint)
 {
     create(1, "hang");

@@ -42,14 +42,13 @@ void warn_of_uppercase_uuid(const std::string &options)
                  "Write the UUID in lowercase.");
 }
 
-// SQL reads "dead_retention", so it is stored as a plain number.
+// SQL reads "dead_retention" and "max_retained", so they are stored as plain numbers.
 std::string with_plain_retention(const std::string &json)
 {
     const webhook::Options options = webhook::options_of(json);
-    std::string plain = options.dead_retention == 0
-                            ? json
-                            : pg::select_value("SELECT jsonb_set($1::jsonb, '{dead_retention}', to_jsonb($2))",
-                                               {json, options.dead_retention});
+    std::string plain = pg::select_value(R"sql(
+        SELECT $1::jsonb || jsonb_strip_nulls(jsonb_build_object('dead_retention', nullif($2, 0), 'max_retained', nullif($3, 0))))sql",
+                                         {json, options.dead_retention, options.max_retained});
     if (!options.has_transform())
         return plain;
     pg::call([] { announce_relay_change_at_commit(); }); // the keeper keeps track of the roles
@@ -115,7 +114,7 @@ bool has_untransformed_events(std::int64_t id)
 {
     const auto relays = pg::select<int>("SELECT relay_id FROM outbox.relay WHERE " + is_kind(RelayKind::webhooks));
     return (!relays.empty() && pending_events(std::get<0>(relays.front())) > 0) || pg::select_value<bool>(R"sql(
-        SELECT EXISTS (SELECT FROM outbox.webhook_delivery WHERE webhook_id = $1 AND awaits_transform)
+        SELECT EXISTS (SELECT FROM outbox.webhook_delivery WHERE webhook_id = $1 AND (awaits_transform OR body IS NULL))
             OR EXISTS (SELECT FROM outbox.webhook_deferred WHERE webhook_id = $1))sql",
                                                                                                           {id});
 }
@@ -179,7 +178,8 @@ bool may_be_cure(const std::string &old_options, const std::string &options)
 {
     return pg::select_value<bool>(R"sql(
         SELECT $1::jsonb - others <> $2::jsonb - others
-          FROM (SELECT '{critical, dead_retention, entities, event_types, initiator_types, log_requests, max_backlog}'::text[]) AS o (others))sql",
+          FROM (SELECT '{critical, dead_retention, entities, event_types, initiator_types, log_requests, max_backlog, max_retained}'::text[])
+               AS o (others))sql",
                                   {old_options, options});
 }
 

@@ -1,16 +1,16 @@
 // The session of the relay that sends all webhooks of a database. An event is settled once it is fanned out. Each
-// checkpoint stores the deliveries that are still pending and the IDs of deferred events together with the
-// progress, so no endpoint holds back the lane.
+// checkpoint stores the IDs or rows of the deliveries that are still pending together with the progress, so no endpoint
+// holds back the lane.
 #include "relay/lane/session.hpp"
 
 #include "log/owned_event.hpp"
 #include "log/read/standby_gate.hpp"
 #include "pg/settings.hpp"
+#include "pg/typed_query.hpp"
 #include "relay/handler/transform_runner.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/webhook_store/deferred_table.hpp"
 #include "relay/store/relay_table.hpp"
-#include "relay/webhook_store/announce.hpp"
 #include "relay/webhook_store/delivery_table.hpp"
 #include "relay/webhook_store/endpoint_table.hpp"
 #include "relay/broker/senders.hpp"
@@ -32,13 +32,12 @@ using namespace std::chrono_literals;
 using transport::Clock;
 using transport::remote::SenderError;
 
-// Fan-out stays one round ahead of the requests, which spares fast endpoints the table. A slower round is stored.
+// Fan-out stays one round ahead of the requests, which spares fast endpoints the list. A slower round is stored.
 constexpr std::size_t round_size = 256;
 constexpr auto round_time = 40ms;
 constexpr auto load_interval = 5ms; // between loads from the table, and the most time that they take
 constexpr auto change_interval = 50ms;
 constexpr auto show_interval = 10ms; // a slow receiver wakes the lane for each response
-constexpr auto usual_delivery_time = 2s;
 
 struct ClientSettings {
     std::string proxy = pg::settings::webhook_proxy();
@@ -87,11 +86,13 @@ class WebhookSession final : public Session {
     void require_relay() const;
     bool may_fan_out() const
     {
-        return claims_.unsettled() > 0 && !yielding() && scheduler_.unstored() < round_size && !scheduler_.must_write();
+        return claims_.unsettled() > 0 && !yielding() && scheduler_.unrecorded() < round_size &&
+               !scheduler_.must_write();
     }
     void fan_out(const Now &now);
     void transform();
     void catch_up();
+    void keep_parked_events();
     Time store_deadline() const;
     void store(bool reload = false);
 
@@ -104,8 +105,6 @@ class WebhookSession final : public Session {
     WaitSet wait_set_{http_.socket()};
     webhook::Scheduler scheduler_{http_, max_requests_, lane_.display.counts()};
     webhook::Router router_{scheduler_, lane_.config.log};
-    bool is_finishing_ = false;
-    bool fan_out_is_next_ = false; // rather than deferred events
     std::size_t in_round_ = 0;
     Time round_began_{};
     Time stored_at_{};
@@ -221,8 +220,7 @@ void WebhookSession::fan_out(const Now &now)
     while (may_fan_out()) {
         const Seq seq = claims_.next_ready().value();
         lane_.place.uncommitted = true;
-        in_round_ += router_.fan_out(*claims_[seq].event, claims_[seq].parked, now.wall);
-        fan_out_is_next_ = false;
+        in_round_ += router_.fan_out(*claims_[seq].event, now.wall);
         claims_.published(seq);
         ledger_.apply({transport::Outcome::Kind::confirmed, seq}, {&seq, 1}, now.wall);
     }
@@ -240,6 +238,8 @@ void WebhookSession::transform()
     if (calls.empty())
         return;
     lane_.display.moved(std::chrono::milliseconds(max_transform_timeout));
+    // First, so that a result is never taken for that of a later definition.
+    in_transaction("looking up transforms", [&] { scheduler_.note_transform_versions(webhook::transform_version); });
     TransformResults results = run_transforms(calls, TransformUse::requests);
     if (!scheduler_.end_transforms(std::move(results), began.wall, wall_now()))
         return;
@@ -247,18 +247,23 @@ void WebhookSession::transform()
     pg::call([] { XLogFlush(XactLastCommitEnd); });
 }
 
-// Deferred events fill the same round as new ones. So the two take turns, or endpoints that are behind would keep all
-// others waiting.
 void WebhookSession::catch_up()
 {
-    if (yielding() || (fan_out_is_next_ && !standby_.is_closed() && claims_.unsettled() > 0))
-        return;
     const Now now = Now::read();
-    for (std::size_t left = scheduler_.catching_up();
+    for (std::size_t left = yielding() ? 0 : scheduler_.catching_up();
          left > 0 && !scheduler_.must_write() && Clock::now() < now.steady + load_interval; --left) {
-        webhook::load_deferred(router_, now.wall);
-        fan_out_is_next_ = true;
+        const webhook::Endpoint &endpoint = scheduler_.next_to_catch_up();
+        const int room = scheduler_.room(endpoint);
+        scheduler_.took_deferred(endpoint.config.id,
+                                 room == 0 || webhook::load_deferred(router_, endpoint, room, now.wall));
     }
+}
+
+// An event that was parked may have left the log, and the checkpoint deletes its row.
+void WebhookSession::keep_parked_events()
+{
+    for (const log::EventId id : lane_.place.changes.removed())
+        pg::change("INSERT INTO outbox.webhook_overflow SELECT * FROM outbox.overflow_of($1, $1)", {id.value});
 }
 
 // When to store earlier than the regular checkpoint.
@@ -268,8 +273,8 @@ Intake::Time WebhookSession::store_deadline() const
         return {};
     if (scheduler_.wants_load() || (scheduler_.catching_up() > 0 && !yielding()))
         return stored_at_ + load_interval;
-    return claims_.unsettled() > 0 && scheduler_.unstored() > 0 ? std::max(round_began_, stored_at_) + round_time
-                                                                : Time::max();
+    return claims_.unsettled() > 0 && scheduler_.unrecorded() > 0 ? std::max(round_began_, stored_at_) + round_time
+                                                                  : Time::max();
 }
 
 void WebhookSession::store(bool reload)
@@ -278,16 +283,13 @@ void WebhookSession::store(bool reload)
         require_extension(lane_.identity);
         wait_for_parked(lane_.identity.relay_id); // outbox.drop_relay() holds this lock until it commits
         require_relay();
-        webhook::Changes changes =
-            scheduler_.take_changes(is_finishing_ ? WallTime::max() : wall_now() - usual_delivery_time);
-        webhook::write_deliveries(changes);
-        webhook::write_endpoints(changes, scheduler_.endpoints());
-        webhook::announce(changes);
+        webhook::write_changes(scheduler_);
+        keep_parked_events();
         checkpoint().join_transaction();
         if (reload)
             webhook::load_changed_endpoints(router_);
         for (const Time until = Clock::now() + load_interval; scheduler_.wants_load() && Clock::now() < until;)
-            webhook::load_deliveries(scheduler_);
+            webhook::load_deliveries(router_);
         catch_up();
     });
     checkpoint().committed();
@@ -298,7 +300,6 @@ void WebhookSession::finish(std::optional<SessionEnd> end)
 {
     if (end != SessionEnd::yielded)
         await_responses(end == SessionEnd::oversized);
-    is_finishing_ = true;
     store();
 }
 

@@ -298,10 +298,10 @@ std::optional<EventId> read_parked(int relay_id, const std::vector<EventId> &ids
     return result.limited ? std::optional(result.last) : std::nullopt;
 }
 
-std::optional<EventId> read_from_log(const std::vector<EventId> &ids, std::size_t bytes,
-                                     const std::function<void(const log::EventView &)> &sink)
+std::optional<EventId> read_by_ids(log::EventQuery &query, const std::vector<EventId> &ids, std::size_t bytes,
+                                   const std::function<void(const log::EventView &)> &sink)
 {
-    const log::StreamResult result = read(&log_rows, 1, ids, bytes, sink);
+    const log::StreamResult result = read(&query, 1, ids, bytes, sink);
     return result.limited ? std::optional(result.last) : std::nullopt;
 }
 

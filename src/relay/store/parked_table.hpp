@@ -2,6 +2,7 @@
 #pragma once
 
 #include "log/event.hpp"
+#include "log/read/event_stream.hpp"
 #include "pg/advisory_lock.hpp"
 #include "relay/flow/parked_row.hpp"
 #include "relay/store/unsettled.hpp"
@@ -51,9 +52,9 @@ void release_dead(int relay_id);
 std::optional<log::EventId> read_parked(int relay_id, const std::vector<log::EventId> &ids, std::size_t bytes,
                                         const std::function<void(const log::EventView &)> &sink);
 
-// The same for events of the log. Those that it no longer has are left out.
-std::optional<log::EventId> read_from_log(const std::vector<log::EventId> &ids, std::size_t bytes,
-                                          const std::function<void(const log::EventView &)> &sink);
+// The same for another query, which gets the ids as $2. It may leave some out.
+std::optional<log::EventId> read_by_ids(log::EventQuery &query, const std::vector<log::EventId> &ids, std::size_t bytes,
+                                        const std::function<void(const log::EventView &)> &sink);
 // The same for one event of the log; false: there is none of that id.
 bool read_from_log(log::EventId id, const std::function<void(const log::EventView &)> &sink);
 

@@ -43,19 +43,22 @@ struct Delivery {
     std::int64_t id = 0;  // increases per webhook
     std::int64_t key = 0; // an unordered event has a key to itself
     std::shared_ptr<const Content> content;
+    std::int64_t event = 0;                       // its ID in the log; 0 for a stored row that has only its body
+    std::int64_t page = 0;                        // of the webhook's list, while the ID stands for the delivery there
     std::string context{};                        // event_context.hpp
     std::shared_ptr<const MirrorChange> change{}; // null unless the webhook is a mirror
     int attempts = 0;
     WallTime next_attempt{};
     WallTime first_failed_at{};
-    WallTime queued_at{}; // WallTime{}: when it is stored
-    // Of a transform's result, until it is stored: the event, so that it can be transformed again if it is resent.
-    std::shared_ptr<const Content> envelope{};
-    int part = 0; // its place among the transform's results
+    WallTime queued_at{};     // WallTime{}: when it is stored
+    std::int64_t made_by = 0; // the version of the transform whose result the body is
+    int part = 0;             // its place among the transform's results
     bool has_next_part = false;
     bool awaits_transform = false; // the body is the envelope, and the following IDs are reserved for the results
+    bool late = false;             // it was resent, so a later event of its key may have arrived
     bool dead = false;
     bool stored = false; // it has a row in outbox.webhook_delivery
+    bool listed = false; // a checkpoint has written its ID to its page
     bool in_flight = false;
     // These five are not stored.
     Origin origin{};
@@ -64,6 +67,9 @@ struct Delivery {
     std::uint16_t batch_limit = UINT16_MAX; // lower after it was in a batch that failed
     std::shared_ptr<const Route> route{};   // null until it is needed
 
+    // Any other body is made from the event each time, with the options of that time.
+    bool must_keep_body() const { return event == 0 || made_by != 0; }
+    bool is_unrecorded() const { return !stored && !listed; }
     bool has_effect(Effect effect) const { return change && change->effect == effect; }
 };
 
@@ -83,10 +89,11 @@ struct Config {
     std::shared_ptr<const Credentials> credentials{};
 };
 
-// A row of outbox.webhook_state. Only the worker changes it. WallTime{} is null.
+// A row of outbox.webhook_state. Only the worker changes it. WallTime{} is null. The row counts the deliveries in
+// memory that have no row of their own as deferred, because that is what they are after a crash.
 struct State {
     std::int64_t last_id = 0;
-    std::int64_t backlog = 0;
+    std::int64_t backlog = 0; // pending deliveries, in memory or in the table
     std::int64_t dead = 0;
     std::int64_t delivered = 0;
     std::int64_t failed = 0;
@@ -96,8 +103,8 @@ struct State {
     WallTime not_before{};
     WallTime outage_since{};            // when a second key failed, without a success since the first
     std::int64_t filtered = 0;          // skipped by the transform
-    std::int64_t deferred = 0;          // events that wait in the log for room in the backlog
-    std::int64_t next_page = 0;         // of their IDs; not a column
+    std::int64_t deferred = 0;          // events in the list that are no deliveries yet
+    std::int64_t next_page = 1;         // of the list; not a column
     std::vector<std::int64_t> policy{}; // as it was loaded; Endpoint::policy is the current one
     WallTime held_at{};                 // when it met an event that its options withhold
 };
@@ -175,8 +182,13 @@ struct Endpoint {
     WallTime transform_hung_at{};
     bool only_transform_fails = false; // none of the failures in a row is a request's
     bool transform_was_slow = false;   // in its last run
-    int ids_in_page = 0;               // state.next_page has so many
-    bool ready = false;                // these four: it is in the scheduler's list of that name
+    int ids_in_page = 0;               // state.next_page has got so many
+    std::int64_t read_page = 0;        // no earlier one has a deferred event
+    int in_pages = 0;                  // deliveries in the queue that have a page
+    int wanted_events = 0;         // it has nothing to send, and takes so many deferred ones to look for another key
+    WallTime suspect_failure_at{}; // the last that may have been its event's fault, while that is recent
+    std::int64_t transform_version = 0; // for its current run of transforms
+    bool ready = false;                 // these four: it is in the scheduler's list of that name
     bool at_request_limit = false;
     bool needs_refill = false;
     bool needs_deferred = false;
@@ -200,7 +212,11 @@ struct Endpoint {
         load_at = {};
         search.may_find = true;
     }
-    std::int64_t room() const { return config.options.max_backlog - state.backlog; }
+    void close_page()
+    {
+        ++state.next_page;
+        ids_in_page = 0;
+    }
     bool all_in_memory() const { return state.backlog == std::ssize(queue); }
 };
 

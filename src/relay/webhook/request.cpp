@@ -101,6 +101,8 @@ transport::HttpRequest make_request(const Endpoint &endpoint, std::span<const Po
         request.headers.push_back("authorization: Bearer " + endpoint.tokens.current->text);
     if (!config.options.headers.sets_content_type && transport::has_body(route.method))
         request.headers.push_back(header_line("content-type", content.content_type));
+    if (deliveries.front()->late)
+        request.headers.emplace_back("outbox-late: true");
     request.headers.push_back(header_line("webhook-id", content.message_id));
     if (!content.event_type.empty())
         request.headers.push_back(header_line("webhook-event-type", header_value(content.event_type)));
@@ -116,8 +118,9 @@ LoggedRequest log_request(const Config &config, const transport::HttpRequest &re
     for (const std::string_view line : request.headers) {
         const std::size_t colon = line.find(':');
         const std::string_view name = line.substr(0, colon);
-        const bool shown = relay::is_one_of(name, {"webhook-id", "webhook-event-type", "webhook-timestamp"}) ||
-                           (name == "content-type" && !config.options.headers.sets_content_type);
+        const bool shown =
+            relay::is_one_of(name, {"webhook-id", "webhook-event-type", "webhook-timestamp", "outbox-late"}) ||
+            (name == "content-type" && !config.options.headers.sets_content_type);
         relay::append_json_member(headers, name,
                                   shown ? line.substr(colon + 2, relay::max_template_value) : "[redacted]");
     }

@@ -7,7 +7,7 @@
 
 namespace outbox::webhook {
 
-// Requires that all deliveries have the same route, and the same expanded_templates().
+// Requires that all deliveries have the same route and expanded_templates(), and that all or none are late.
 transport::HttpRequest make_request(const Endpoint &endpoint, std::span<const Position> deliveries, WallTime now);
 
 // Empty if they have several.

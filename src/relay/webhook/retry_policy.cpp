@@ -23,6 +23,7 @@ constexpr std::size_t parts_of_slow_batch = 8;
 constexpr auto extra_try_gap = 50ms;
 constexpr seconds shortest_backoff = 1s;
 constexpr seconds longest_retry_after = 24h;
+constexpr seconds failure_memory = 60s;  // of Endpoint::suspect_failure_at
 constexpr int max_jitter_permille = 100; // spreads the retries of deliveries that failed together
 
 // A rate limiter such as nginx's refuses with 503 whatever comes too soon. That differs from an outage, because other
@@ -111,6 +112,8 @@ Fault report_failure(Endpoint &endpoint, const Delivery &delivery, const HttpRes
 {
     State &state = endpoint.state;
     count_failure(endpoint);
+    if (!cannot_be_its_fault(response))
+        endpoint.suspect_failure_at = now;
     const Fault fault =
         endpoint.policy.failed({.key = static_cast<std::uint64_t>(delivery.key),
                                 .first_failed_at = reported_first_failure(endpoint, delivery, response, now),
@@ -260,6 +263,8 @@ void apply_success(Endpoint &endpoint, WallTime now)
     endpoint.overload.gap = endpoint.overload.gap < shortest_gap / 2 ? 0us : endpoint.overload.gap * 9 / 10;
     endpoint.policy.succeeded(now + 1us); // it follows the failures that were read at the same time
     forget_failures(endpoint);
+    if (now - endpoint.suspect_failure_at > failure_memory)
+        endpoint.suspect_failure_at = {};
     endpoint.window = std::min(endpoint.window + 1, endpoint.config.options.max_in_flight);
 }
 

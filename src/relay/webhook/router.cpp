@@ -32,6 +32,7 @@ Delivery delivery_of(const Config &config, const log::EventView &event, std::sha
             .id = event.id.value,
             .key = delivery_key(config.options, event),
             .content = std::move(content),
+            .event = event.id.value,
             .context = context_of(config.options, event),
             .change = config.options.mirror ? std::make_shared<MirrorChange>(mirror_change_of(event)) : nullptr,
             .awaits_transform =
@@ -159,7 +160,7 @@ std::shared_ptr<const Content> Router::encode(const log::EventView &event, relay
         Content{message_.message_id, message_.type, message_.content_type, std::move(message_.body), job});
 }
 
-std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTime now)
+std::size_t Router::fan_out(const log::EventView &event, WallTime now)
 {
     const relay::Tenancy tenancy(event);
     const std::vector<const Config *> configs = receivers(event, tenancy);
@@ -168,7 +169,7 @@ std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTi
         if (event.event_type == disabled_type && !scheduler_.endpoints().at(config->id).active())
             continue; // it would arrive when it is no longer true
         const relay::SeenEvent seen = seen_by(config->options, tenancy);
-        if ((!was_parked || config->options.withholds(event)) && !scheduler_.admit(config->id, seen.event, now))
+        if (!scheduler_.admit(config->id, seen.event, now))
             continue;
         if (!seen.is_original) {
             std::string payload;
@@ -184,18 +185,15 @@ std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTi
     return configs.size();
 }
 
-void Router::catch_up(WebhookId id, const log::EventView &event, WallTime queued_at, WallTime now)
+std::optional<Delivery> Router::remake(const Config &config, const log::EventView &event)
 {
-    const Config &config = scheduler_.endpoints().at(id).config;
     const relay::Tenancy tenancy(event);
     const relay::SeenEvent seen = seen_by(config.options, tenancy);
     if (event.event_type != ping_type && !config.options.matches_tenant(seen.event))
-        return;
+        return std::nullopt;
     std::string payload;
     const log::EventView shown = redacted(seen, payload);
-    Delivery delivery = delivery_of(config, shown, encode(shown, config.options.body));
-    delivery.queued_at = queued_at;
-    scheduler_.add(std::move(delivery), now);
+    return delivery_of(config, shown, encode(shown, config.options.body));
 }
 
 } // namespace outbox::webhook

@@ -18,11 +18,11 @@ class Router {
     void configure(Config config, const State &state, WallTime now);
     void remove(WebhookId id);
 
-    // Returns the number of deliveries. An event that was parked may have left the log, so it is deferred only if it is
-    // withheld.
-    std::size_t fan_out(const log::EventView &event, bool was_parked, WallTime now);
-    // Adds an event that fan_out() has deferred, unless the webhook has since got a tenant that excludes it.
-    void catch_up(WebhookId id, const log::EventView &event, WallTime queued_at, WallTime now);
+    // Returns the number of deliveries, with the deferred ones.
+    std::size_t fan_out(const log::EventView &event, WallTime now);
+    // The delivery of an event that fan_out() has passed earlier, as today's options make it. There is none if the
+    // webhook has since got a tenant that excludes the event.
+    std::optional<Delivery> remake(const Config &config, const log::EventView &event);
 
   private:
     void unlist(WebhookId id);

@@ -26,12 +26,12 @@ WebhookId pop(std::deque<WebhookId> &ids)
     return id;
 }
 
-// An event for a transform also reserves the IDs of its further results, so that they stay in its place in the order.
+// It also reserves the IDs of a transform's further results, so that they stay in its place in the order. The webhook
+// may get its transform while the delivery waits.
 void assign_id(State &state, Delivery &delivery)
 {
-    delivery.id = state.last_id = std::max(state.last_id + 1, delivery.id);
-    if (delivery.awaits_transform)
-        state.last_id += std::int64_t{relay::max_transform_results} - 1;
+    delivery.id = std::max(state.last_id + 1, delivery.id);
+    state.last_id = delivery.id + std::int64_t{relay::max_transform_results} - 1;
 }
 
 // When the endpoint's backoff, its max_rate and its overload all allow the next request.
@@ -92,8 +92,7 @@ bool have_same_credentials(const Config &one, const Config &other)
 
 std::size_t Scheduler::size_of(const Delivery &delivery)
 {
-    const std::size_t envelope = delivery.envelope ? delivery.envelope->body.size() : 0;
-    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity() + delivery.context.size() + envelope;
+    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity() + delivery.context.size();
 }
 
 void Scheduler::configure(Config config, const State &state, WallTime now)
@@ -118,7 +117,7 @@ void Scheduler::configure(Config config, const State &state, WallTime now)
     if (has_new_rate && old_rate > 0 && state.failing_since == WallTime{})
         endpoint.state.not_before = {}; // it was a wait for the old rate
     endpoint.logged_successes = std::max(endpoint.logged_successes, state.delivered);
-    endpoint.ids_in_page = 0;
+    endpoint.read_page = endpoint.ids_in_page = 0;
     endpoint.window = 1;
     evict(endpoint, std::nullopt);
     list(endpoint);
@@ -144,10 +143,12 @@ void Scheduler::loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime 
         put_newest_keys_first(deliveries);
     for (Delivery &delivery : deliveries)
         put(endpoint, endpoint.queue.end(), std::move(delivery));
-    if (Search &search = endpoint.search; search.load == Try::retry)
+    if (Search &search = endpoint.search; search.load == Try::retry) {
         endpoint.load_at = next;
-    else if (deliveries.empty())
+    } else if (deliveries.empty()) {
         search = {.may_find = false, .rests_until = search.began_at + rest_after_search};
+        look_further(endpoint);
+    }
     list(endpoint);
 }
 
@@ -187,9 +188,18 @@ void Scheduler::add(Delivery delivery, WallTime now)
     if (delivery.queued_at == WallTime{})
         delivery.queued_at = now; // the results of a transform inherit it
     note_if_promising(endpoint, delivery);
+    endpoint.wanted_events = std::max(endpoint.wanted_events - 1, 0);
+    if (delivery.page != 0) {
+        --state.deferred;
+        delivery.listed = true;
+        endpoint.read_page = delivery.page;
+    } else if (delivery.event != 0) {
+        delivery.page = append_to_list(endpoint, delivery.event);
+    }
     if (may_keep_in_memory(endpoint, delivery, now)) {
         put(endpoint, endpoint.queue.end(), std::move(delivery));
     } else {
+        remove_from_list(delivery);
         spill(std::move(delivery));
         endpoint.note_table_change();
     }
@@ -249,15 +259,18 @@ void Scheduler::serve(Endpoint &endpoint, const Now &now)
         return fail(endpoint, next, {.at = now.wall, .response = {.error = route.problem}});
     if (shared_requests_are_taken() && !may_use_reserved_request(endpoint))
         return await_shared_request(endpoint);
+    endpoint.wanted_events = 0;
     send(endpoint, next, now);
 }
 
-// Every key in memory has a request in flight, but the table may have other keys.
+// Every key in memory has a request in flight, but the table or the list may have other keys.
 //
 // Keys are normally loaded in the order in which they became due. During a backoff the queue is empty, and each load is
 // one probe. The newest untried keys then take turns with that order, as they do after slow failures.
 void Scheduler::await_table(Endpoint &endpoint, WallTime now)
 {
+    if (endpoint.all_in_memory() || endpoint.load_at > now)
+        look_further(endpoint);
     if (endpoint.all_in_memory())
         return;
     Search &search = endpoint.search;
@@ -327,15 +340,16 @@ void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
             {Notice::Kind::dead, delivery.webhook, "event " + attempt.message_id + ": " + attempt.response.problem()},
             now);
         --endpoint.state.backlog;
+        ++endpoint.state.dead;
+        changes_.deaths.push_back({delivery.webhook, delivery.id, now, attempt.response.problem(), delivery.content});
     }
     count_arrears(endpoint, delivery.dead ? -1 : 0, now);
     // The later deliveries of its key must not overtake it. If the whole endpoint waits, the others free their memory
     // too. At the end of a turn, they make way.
     const bool keeps_others = !changes_turn(endpoint, now) && endpoint.is_sending(now);
     evict(endpoint, keeps_others ? std::optional(delivery.key) : std::nullopt);
-    const bool keep = !delivery.dead || keep_as_dead(endpoint, delivery, attempt);
     log_attempt(endpoint, std::move(attempt));
-    write_behind(std::move(delivery), keep);
+    write_behind(std::move(delivery), true);
     list(endpoint);
 }
 
@@ -351,27 +365,9 @@ void Scheduler::note_failure(Endpoint &endpoint, const Attempt &attempt, const s
     endpoint.has_failure_notice |= endpoint.state.failing_since != WallTime{};
 }
 
-// max_backlog also limits the dead letters, or an endpoint that rejects everything could fill the disk.
-bool Scheduler::keep_as_dead(Endpoint &endpoint, const Delivery &delivery, const Attempt &attempt)
-{
-    if (endpoint.state.dead >= endpoint.config.options.max_backlog) {
-        ++endpoint.state.dropped;
-        ++counts_.discarded;
-        changes_.dropped.emplace_back(delivery.webhook,
-                                      delivery.content->event_id.value_or(delivery.content->message_id));
-        notify({Notice::Kind::dropping, delivery.webhook, "it has max_backlog dead letters"}, attempt.at);
-        return false;
-    }
-    ++endpoint.state.dead;
-    changes_.deaths.push_back({delivery.webhook, delivery.id, attempt.at, attempt.response.problem()});
-    return true;
-}
-
 // Notes what the next checkpoint has to do with the delivery's row. An existing row already has the content.
 void Scheduler::write_behind(Delivery delivery, bool keep)
 {
-    if (keep)
-        store_envelope(delivery);
     if (delivery.stored)
         (keep ? changes_.updated : changes_.deleted).emplace_back(std::move(delivery)).content.reset();
     else if (keep)
@@ -399,7 +395,8 @@ void Scheduler::notify(Notice notice, WallTime now)
 Delivery &Scheduler::put(Endpoint &endpoint, Position before, Delivery delivery)
 {
     bytes_ += size_of(delivery);
-    unstored_ += delivery.stored ? 0 : 1;
+    unrecorded_ += delivery.is_unrecorded() ? 1 : 0;
+    endpoint.in_pages += delivery.page != 0 ? 1 : 0;
     endpoint.truncations += delivery.has_effect(Effect::truncate) ? 1 : 0;
     return *endpoint.queue.insert(before, std::move(delivery));
 }
@@ -409,14 +406,15 @@ Delivery Scheduler::take(Endpoint &endpoint, Position position)
     Delivery delivery = std::move(*position);
     endpoint.queue.erase(position);
     bytes_ -= size_of(delivery);
-    unstored_ -= delivery.stored ? 0 : 1;
+    unrecorded_ -= delivery.is_unrecorded() ? 1 : 0;
+    endpoint.in_pages -= delivery.page != 0 ? 1 : 0;
+    remove_from_list(delivery);
     endpoint.truncations -= delivery.has_effect(Effect::truncate) ? 1 : 0;
     return delivery;
 }
 
 void Scheduler::spill(Delivery delivery)
 {
-    store_envelope(delivery);
     if (!delivery.stored)
         spilled_bytes_ += size_of(changes_.inserted.emplace_back(std::move(delivery)));
 }
@@ -430,17 +428,43 @@ void Scheduler::evict(Endpoint &endpoint, std::optional<std::int64_t> key)
     endpoint.note_table_change();
 }
 
-Changes Scheduler::take_changes(WallTime overdue)
+// Gives a row to each delivery in the queue up to this ID. They stay in the queue.
+void Scheduler::store_up_to(Endpoint &endpoint, std::int64_t id)
 {
+    for (Delivery &delivery : endpoint.queue) {
+        if (delivery.stored || delivery.id > id)
+            continue;
+        endpoint.in_pages -= delivery.page != 0 ? 1 : 0;
+        remove_from_list(delivery);
+        delivery.stored = true;
+        changes_.inserted.push_back(delivery);
+    }
+}
+
+void Scheduler::store_queue(WebhookId id)
+{
+    if (const auto found = endpoints_.find(id); found != endpoints_.end())
+        store_up_to(found->second, INT64_MAX);
+}
+
+Changes Scheduler::take_changes()
+{
+    std::unordered_map<WebhookId, std::int64_t> newest_rows;
+    const auto note_row = [&](const Delivery &row) {
+        std::int64_t &newest = newest_rows[row.webhook];
+        newest = std::max(newest, row.id);
+    };
+    std::ranges::for_each(changes_.inserted, note_row);
     for (const WebhookId id : changes_.touched)
-        for (Delivery &delivery : endpoints_.at(id).queue)
-            if (!std::exchange(delivery.stored, true)) {
-                changes_.inserted.push_back(delivery);
-            } else if (delivery.envelope && delivery.queued_at < overdue) {
-                bytes_ -= delivery.envelope->body.size();
-                store_envelope(delivery);
-            }
-    unstored_ = spilled_bytes_ = 0;
+        for (Delivery &delivery : endpoints_.at(id).queue) {
+            delivery.listed = delivery.page != 0;
+            if (delivery.is_unrecorded())
+                note_row(delivery);
+        }
+    for (const auto &[id, newest] : newest_rows)
+        store_up_to(endpoints_.at(id), newest);
+    balance_pages();
+    unrecorded_ = spilled_bytes_ = 0;
     return std::exchange(changes_, {});
 }
 

@@ -1,15 +1,13 @@
 // Decides which request goes out next. Endpoints take turns, and each key has one request in flight. Plain C++; it
 // reads no clock.
 //
-// The table is written behind: a delivery that succeeds before the next checkpoint never gets a row. One that fails, or
-// finds no room, leaves memory. While an endpoint has such deliveries, its new ones follow them through the table.
+// An endpoint's backlog is a list of event IDs, in pages. A delivery gets a row in the table only if it cannot leave
+// in its turn: it has failed, it waits behind others in the table, or it is a transform's result. Both are written
+// behind, so a delivery that succeeds before the next checkpoint is in neither. Every row is older than all that is
+// only in the list, so the order survives a crash. scheduler_deferral.cpp says when an event leaves the list.
 //
 // Half of the concurrent requests are shared by all. The other half is reserved for the first request of each healthy
 // endpoint, so that endpoints which hang cannot delay the others.
-//
-// An endpoint stores at most max_backlog deliveries. Beyond that, its events are deferred: it notes only their IDs, and
-// reads them from the log again as its backlog drains. New events follow the deferred ones, so the order holds.
-// An event that the options withhold is deferred too, and the endpoint is held: it reads none until the options change.
 //
 // An event for a transform is queued as its envelope. When its turn is near, the results replace it, and must be
 // committed before the next dispatch(), so that every attempt sends the same bytes.
@@ -30,15 +28,11 @@ struct Death {
     std::int64_t id = 0;
     WallTime at;
     std::string error;
+    std::shared_ptr<const Content> content; // a dead letter shows what has failed
 };
 
-// The first IDs of an endpoint's oldest page of deferred events, which are deliveries now.
-struct TakenIds {
-    WebhookId webhook = 0;
-    std::int64_t page = 0;
-    int count = 0;
-    std::vector<std::int64_t> lost; // those that were no longer in the log
-};
+// Event IDs, by their webhook and page.
+using Pages = std::map<std::pair<WebhookId, std::int64_t>, std::vector<std::int64_t>>;
 
 struct DeleteCounts {
     int found = 0;
@@ -51,11 +45,10 @@ struct Changes {
     std::vector<Delivery> transformed; // stored envelopes that their first result replaces
     std::vector<Delivery> updated;
     std::vector<Delivery> deleted;
-    std::vector<Death> deaths;                              // of deliveries that are inserted or updated
-    std::vector<Delivery> envelopes;                        // whose row gets their envelope
-    std::vector<std::pair<WebhookId, std::string>> dropped; // the event_id of those that found no room as dead letters
-    std::map<std::pair<WebhookId, std::int64_t>, std::vector<std::int64_t>> deferred; // event IDs, by their page
-    std::vector<TakenIds> taken;
+    std::vector<Death> deaths; // of deliveries that are inserted or updated
+    Pages appended;
+    Pages removed;
+    std::map<WebhookId, std::vector<std::int64_t>> lost; // IDs whose events were not found
     std::set<WebhookId> touched;
     std::map<std::pair<WebhookId, std::int64_t>, Attempt> attempts; // by their slot in the endpoint's log
     std::vector<std::pair<WebhookId, WallTime>> recovered;          // whatever first failed since that time is due now
@@ -66,7 +59,7 @@ struct Changes {
 
 class Scheduler {
   public:
-    // Of deferred events. A page of this size is not stored out of line, and is about one round of requests.
+    // A page of this size is not stored out of line, and is about one round of requests.
     static constexpr int ids_per_page = 200;
     // A longer wait for max_rate is stored as the endpoint's backoff, so that it survives the worker.
     static constexpr std::chrono::seconds longest_unstored_wait{1};
@@ -78,7 +71,9 @@ class Scheduler {
     }
 
     const Endpoints &endpoints() const { return endpoints_; }
-    // These three require that all changes were taken and written.
+    // Gives every delivery of the endpoint a row, so that SQL finds them all.
+    void store_queue(WebhookId id);
+    // These three require that all changes were taken and written, and configure() also a store_queue() before that.
     void configure(Config config, const State &state, WallTime now);
     void remove(WebhookId id);
     // `next`: when to look into the table again.
@@ -95,23 +90,27 @@ class Scheduler {
     bool admit(WebhookId id, const log::EventView &event, WallTime now = {});
     // Holds the endpoint if its options withhold the event, and returns whether they do.
     bool hold_for(WebhookId id, const log::EventView &event, WallTime now);
+    // A delivery with a page is a deferred event.
     void add(Delivery delivery, WallTime now);
+    // Ends a deferred event or a loaded row that cannot be sent: its event is lost, or belongs to another tenant.
+    void forget(Delivery delivery, bool is_lost, WallTime now);
+    // How many more events the endpoint takes as deliveries.
+    int room(const Endpoint &endpoint) const;
     // The next endpoint with room for deferred events. The caller adds some, and calls took_deferred(). It must not
     // call this more often than catching_up() has said before the changes are written.
     const Endpoint &next_to_catch_up();
-    // If the endpoint has room and is not held, a count of 0 means that it has no deferred events.
-    void took_deferred(TakenIds taken, WallTime now);
-    // Reports deferred events that the caller has found lost, and has counted in the endpoint's state.
-    void note_lost(WebhookId id, std::int64_t events, WallTime now);
+    void took_deferred(WebhookId id, bool has_more);
+    // Reports events that the caller has removed, and has counted in the endpoint's state.
+    void note_dropped(WebhookId id, std::int64_t events, const char *reason, WallTime now);
 
     void dispatch(const Now &now);
     void take_responses(const Now &now);
-    // No other method may be called between these two. Returns whether there are new bodies to commit.
+    // No other method may be called between these three. The last returns whether there are new bodies to commit.
     std::vector<relay::TransformCall> begin_transforms(WallTime now);
+    void note_transform_versions(const std::function<std::int64_t(const Options &)> &version_of);
     bool end_transforms(relay::TransformResults results, WallTime began, WallTime now);
-    // Every pending delivery counts as stored afterwards. A transform's result that stays in memory gets its envelope
-    // stored only if it was queued before `overdue`.
-    Changes take_changes(WallTime overdue = WallTime::max());
+    // Every pending delivery counts as recorded afterwards.
+    Changes take_changes();
     // The next endpoint with room for deliveries from the table. Requires wants_load().
     const Endpoint &next_to_refill();
     int load_size(const Endpoint &endpoint) const;
@@ -119,7 +118,7 @@ class Scheduler {
     bool has_changes() const { return !changes_.touched.empty(); }
     bool wants_load() const { return !needs_refill_.empty() && bytes_ < hard_memory_limit; }
     std::size_t catching_up() const { return needs_deferred_.size(); }
-    std::size_t unstored() const { return unstored_; } // in the queues
+    std::size_t unrecorded() const { return unrecorded_; } // in the queues
     // So much waits only to be written that no more should be added.
     bool must_write() const { return spilled_bytes_ > max_spilled_bytes; }
     std::size_t in_flight() const { return requests_.size(); }
@@ -161,7 +160,6 @@ class Scheduler {
     void fail(Endpoint &endpoint, Position position, Attempt attempt);
     // Calls `apply`, a function of retry_policy.hpp, and reports what that has changed about the endpoint.
     void note_failure(Endpoint &endpoint, const Attempt &attempt, const std::function<bool()> &apply);
-    bool keep_as_dead(Endpoint &endpoint, const Delivery &delivery, const Attempt &attempt);
     void write_behind(Delivery delivery, bool keep);
     void log_attempt(Endpoint &endpoint, Attempt attempt);
     void notify(Notice notice, WallTime now);
@@ -169,6 +167,7 @@ class Scheduler {
     Delivery take(Endpoint &endpoint, Position position);
     void spill(Delivery delivery);
     void evict(Endpoint &endpoint, std::optional<std::int64_t> key);
+    void store_up_to(Endpoint &endpoint, std::int64_t id);
 
     // scheduler_requests.cpp
     void send(Endpoint &endpoint, Position first, const Now &now);
@@ -181,10 +180,13 @@ class Scheduler {
                       std::vector<transport::HttpResponse> items, const Attempt &whole);
 
     // scheduler_deferral.cpp
+    std::int64_t append_to_list(Endpoint &endpoint, std::int64_t event);
+    void remove_from_list(Delivery &delivery);
+    void look_further(Endpoint &endpoint);
     void await_deferred(Endpoint &endpoint);
+    void balance_pages();
 
     // scheduler_transforms.cpp
-    void store_envelope(Delivery &delivery);
     void await_transform(const Endpoint &endpoint, const Delivery &next, WallTime now);
     void select_for_transform(Endpoint &endpoint, WallTime now);
     void skip(Endpoint &endpoint, Position position, WallTime now);
@@ -203,7 +205,7 @@ class Scheduler {
     transport::Token last_token_ = 0;
     std::size_t bytes_ = 0;
     std::size_t spilled_bytes_ = 0;
-    std::size_t unstored_ = 0;
+    std::size_t unrecorded_ = 0;
     TransformTurns transform_turns_;
     std::vector<std::pair<Endpoint *, Position>> transforming_;
     Changes changes_;

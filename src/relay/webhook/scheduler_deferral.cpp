@@ -1,22 +1,45 @@
-// How the scheduler leaves the events of a full endpoint in the log, and when it takes them up again.
+// How the scheduler keeps an endpoint's list of event IDs, and when it makes deliveries of them.
+//
+// An event in the list is deferred until the endpoint has room for it. New events follow the deferred ones, so the
+// order holds. The list does not know the keys of its events, so an endpoint takes more than it can send in two cases,
+// and those get rows: when it has no key that it could send, and after a failure, when it searches for untried keys.
+//
+// An event that the options withhold is deferred too, and the endpoint is held: it takes none until the options change.
 #include "relay/webhook/scheduler.hpp"
 
 namespace outbox::webhook {
 
 namespace {
 
-// Above max_backlog. A successful ping ends the retries of an event that blocks the whole backlog.
-constexpr int room_for_pings = 10;
-
-// A ping has no ordering key, so it may overtake the deferred events.
-bool has_room_for(const Endpoint &endpoint, const log::EventView &event)
-{
-    if (event.event_type == ping_type)
-        return endpoint.room() + room_for_pings > 0;
-    return endpoint.room() > 0 && endpoint.state.deferred == 0;
-}
+// Beyond so many, an endpoint makes further rows only while it has no request in flight.
+constexpr std::int64_t usual_max_rows = 100'000;
+constexpr int events_per_look = 5 * Scheduler::ids_per_page;
+constexpr int events_without_memory = 32;
 
 } // namespace
+
+int Scheduler::room(const Endpoint &endpoint) const
+{
+    if (!endpoint.active() || endpoint.is_held())
+        return 0;
+    const auto queued = static_cast<int>(endpoint.queue.size());
+    if (const int max_queue = endpoint.config.options.max_queue(); endpoint.all_in_memory() && queued < max_queue) {
+        if (bytes_ < soft_memory_limit)
+            return max_queue - queued;
+        if (queued == 0)
+            return events_without_memory;
+    }
+    const bool searches = endpoint.suspect_failure_at != WallTime{} && endpoint.state.backlog < usual_max_rows;
+    return searches ? events_per_look : endpoint.wanted_events;
+}
+
+void Scheduler::look_further(Endpoint &endpoint)
+{
+    if (endpoint.state.backlog >= usual_max_rows && endpoint.requests > 0)
+        return;
+    endpoint.wanted_events = events_per_look;
+    await_deferred(endpoint);
+}
 
 bool Scheduler::hold_for(WebhookId id, const log::EventView &event, WallTime now)
 {
@@ -25,36 +48,70 @@ bool Scheduler::hold_for(WebhookId id, const log::EventView &event, WallTime now
         return false;
     if (!endpoint.is_held())
         endpoint.state.held_at = now;
+    changes_.touched.insert(id);
     notify({Notice::Kind::held, id}, now);
     return true;
 }
 
+// A ping has no ordering key, so it may overtake the deferred events. Its success ends the retries of an event that
+// blocks them.
 bool Scheduler::admit(WebhookId id, const log::EventView &event, WallTime now)
 {
     Endpoint &endpoint = endpoints_.at(id);
-    if (!hold_for(id, event, now) && has_room_for(endpoint, event))
+    if (!hold_for(id, event, now) &&
+        (event.event_type == ping_type || (endpoint.state.deferred == 0 && room(endpoint) > 0)))
         return true;
-    State &state = endpoint.state;
     changes_.touched.insert(id);
-    changes_.deferred[{id, state.next_page}].push_back(event.id.value);
+    append_to_list(endpoint, event.id.value);
     spilled_bytes_ += sizeof(event.id.value);
-    ++state.deferred;
-    if (++endpoint.ids_in_page == ids_per_page) {
-        ++state.next_page;
-        endpoint.ids_in_page = 0;
-    }
+    ++endpoint.state.deferred;
     await_deferred(endpoint);
     return false;
 }
 
-// Each read of the log costs a checkpoint, so a busy endpoint waits until it has room for many events. One that has
-// nothing to send takes any room, because the rest of its backlog may be blocked. An inactive one fills its room too:
-// a stored delivery is safe from the log's retention.
+// Returns its page.
+std::int64_t Scheduler::append_to_list(Endpoint &endpoint, std::int64_t event)
+{
+    const std::int64_t page = endpoint.state.next_page;
+    changes_.appended[{endpoint.config.id, page}].push_back(event);
+    if (endpoint.state.deferred == 0)
+        endpoint.read_page = page;
+    if (++endpoint.ids_in_page == ids_per_page)
+        endpoint.close_page();
+    return page;
+}
+
+void Scheduler::remove_from_list(Delivery &delivery)
+{
+    if (delivery.page == 0)
+        return;
+    changes_.touched.insert(delivery.webhook);
+    changes_.removed[{delivery.webhook, std::exchange(delivery.page, 0)}].push_back(delivery.event);
+}
+
+// An ID that has come and gone since the last checkpoint is not written. A page has the time of its first event, so it
+// takes no further ones once it has lost any. Otherwise a webhook that keeps up could seem to be late.
+void Scheduler::balance_pages()
+{
+    for (auto &[place, removed] : changes_.removed) {
+        if (Endpoint &endpoint = endpoints_.at(place.first); place.second == endpoint.state.next_page)
+            endpoint.close_page();
+        const auto appended = changes_.appended.find(place);
+        if (appended == changes_.appended.end())
+            continue;
+        std::unordered_set<std::int64_t> written(removed.begin(), removed.end());
+        std::erase_if(appended->second, [&](std::int64_t id) { return written.erase(id) > 0; });
+        removed.assign(written.begin(), written.end());
+    }
+    for (Pages *pages : {&changes_.appended, &changes_.removed})
+        std::erase_if(*pages, [](const auto &page) { return page.second.empty(); });
+}
+
+// Each read of the log costs a checkpoint, so a busy endpoint waits until it has room for many events.
 void Scheduler::await_deferred(Endpoint &endpoint)
 {
-    const int worthwhile = std::min(ids_per_page, (endpoint.config.options.max_backlog + 1) / 2);
-    const bool has_room = endpoint.room() >= (endpoint.queue.empty() ? 1 : worthwhile);
-    if (endpoint.state.deferred > 0 && has_room && !endpoint.is_held() && !std::exchange(endpoint.needs_deferred, true))
+    const bool is_worthwhile = room(endpoint) >= (endpoint.queue.empty() ? 1 : events_per_look);
+    if (endpoint.state.deferred > 0 && is_worthwhile && !std::exchange(endpoint.needs_deferred, true))
         needs_deferred_.push_back(endpoint.config.id);
 }
 
@@ -65,29 +122,35 @@ const Endpoint &Scheduler::next_to_catch_up()
     return endpoint; // it stays marked, so that adding its events does not list it again
 }
 
-void Scheduler::took_deferred(TakenIds taken, WallTime now)
+void Scheduler::took_deferred(WebhookId id, bool has_more)
 {
-    Endpoint &endpoint = endpoints_.at(taken.webhook);
-    State &state = endpoint.state;
-    if (taken.count > 0)
-        state.deferred = std::max<std::int64_t>(state.deferred - taken.count, 0);
-    else if (endpoint.room() > 0 && !endpoint.is_held())
-        state.deferred = 0;
-    state.dropped += std::ssize(taken.lost);
-    note_lost(taken.webhook, std::ssize(taken.lost), now);
-    changes_.touched.insert(taken.webhook);
-    changes_.taken.push_back(std::move(taken));
+    Endpoint &endpoint = endpoints_.at(id);
+    if (!has_more && std::exchange(endpoint.state.deferred, 0) != 0)
+        changes_.touched.insert(id); // someone has deleted pages
     endpoint.needs_deferred = false;
     await_deferred(endpoint);
 }
 
-void Scheduler::note_lost(WebhookId id, std::int64_t events, WallTime now)
+void Scheduler::forget(Delivery delivery, bool is_lost, WallTime now)
 {
-    if (events == 0)
-        return;
+    const WebhookId id = delivery.webhook;
+    State &state = endpoints_.at(id).state;
+    changes_.touched.insert(id);
+    --(delivery.stored ? state.backlog : state.deferred);
+    if (is_lost) {
+        ++state.dropped;
+        changes_.lost[id].push_back(delivery.event);
+        note_dropped(id, 1, "they are missing from the log", now);
+    }
+    remove_from_list(delivery);
+    write_behind(std::move(delivery), false);
+}
+
+void Scheduler::note_dropped(WebhookId id, std::int64_t events, const char *reason, WallTime now)
+{
     counts_.discarded += events;
     changes_.touched.insert(id);
-    notify({Notice::Kind::dropping, id, "the log no longer has the events that it had no room for"}, now);
+    notify({Notice::Kind::dropping, id, reason}, now);
 }
 
 } // namespace outbox::webhook

@@ -54,7 +54,7 @@ CollectedBatch collect_batch(Endpoint &endpoint, Position first)
         }
         if (held_keys.contains(next->key) || endpoint.must_transform(*next) ||
             batch_limit_of(*next) <= batch.deliveries.size() || route_of(options, *next) != *first->route ||
-            expanded_templates(*next) != expanded_templates(*first)) {
+            expanded_templates(*next) != expanded_templates(*first) || next->late != first->late) {
             held_keys.insert(next->key);
             ++passed;
         } else if ((bytes += next->content->body.size() + 1) > static_cast<std::size_t>(options.batch_body_size)) {

@@ -10,11 +10,8 @@ namespace {
 constexpr std::chrono::milliseconds slow_run{50}; // well above the time after which a run starts no further call
 constexpr std::chrono::minutes suspect_for{2};    // after a timeout; longer than the endpoint's longest backoff
 
-// Each result that fails stores its own copy of the envelope. Above this size for all of them, none does.
-constexpr std::size_t max_envelope_copies = 16 << 20;
-
-// A resent result is replaced only by the new one in its place, because the others have their own deliveries. The last
-// result also takes those that the transform has not made before.
+// A result that is made again is replaced only by the new one in its place, because the others have their own
+// deliveries. The last result also takes those that the transform has not made before.
 void keep_own_part(const Delivery &delivery, std::vector<std::string> &bodies)
 {
     bodies.erase(bodies.begin(), bodies.begin() + std::min<std::ptrdiff_t>(delivery.part, std::ssize(bodies)));
@@ -68,6 +65,14 @@ std::vector<relay::TransformCall> Scheduler::begin_transforms(WallTime now)
     for (const auto &[endpoint, position] : transforming_)
         calls.push_back({&endpoint->config.options.transform, position->content->body, endpoint->config.name});
     return calls;
+}
+
+void Scheduler::note_transform_versions(const std::function<std::int64_t(const Options &)> &version_of)
+{
+    const Endpoint *previous = nullptr;
+    for (const auto &[endpoint, position] : transforming_)
+        if (std::exchange(previous, endpoint) != endpoint)
+            endpoint->transform_version = version_of(endpoint->config.options) | 1; // a result never has 0
 }
 
 // Works ahead of the requests, so that one commit serves many. An event that has failed before waits until it is the
@@ -137,19 +142,6 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
     return has_new_bodies;
 }
 
-// Most results are delivered soon, so the envelope is written only for those that take longer.
-void Scheduler::store_envelope(Delivery &delivery)
-{
-    if (!delivery.envelope)
-        return;
-    spilled_bytes_ += delivery.envelope->body.size();
-    changes_.envelopes.push_back({.webhook = delivery.webhook,
-                                  .id = delivery.id,
-                                  .envelope = std::exchange(delivery.envelope, nullptr),
-                                  .part = delivery.part,
-                                  .has_next_part = delivery.has_next_part});
-}
-
 void Scheduler::skip(Endpoint &endpoint, Position position, WallTime now)
 {
     Delivery delivery = take(endpoint, position);
@@ -167,25 +159,25 @@ void Scheduler::skip(Endpoint &endpoint, Position position, WallTime now)
     endpoint.note_table_change();
 }
 
-// The results are never dropped, even if they take the backlog above its limit.
 void Scheduler::replace(Endpoint &endpoint, Position position, std::vector<std::string> bodies)
 {
     const auto following = std::next(position);
     const Delivery event = take(endpoint, position);
-    const bool keeps_envelope = event.content->body.size() * bodies.size() <= max_envelope_copies;
     for (std::size_t part = 0; part < bodies.size(); ++part) {
         const Delivery &delivery = put(endpoint, following,
                                        {.webhook = event.webhook,
                                         .id = event.id + static_cast<std::int64_t>(part),
                                         .key = event.key,
                                         .content = content_of_part(*event.content, part, std::move(bodies[part])),
+                                        .event = event.event,
                                         .context = event.context,
                                         .change = event.change,
                                         .next_attempt = event.next_attempt,
                                         .queued_at = event.queued_at,
-                                        .envelope = keeps_envelope ? event.content : nullptr,
+                                        .made_by = endpoint.transform_version,
                                         .part = event.part + static_cast<int>(part),
                                         .has_next_part = event.has_next_part || part + 1 < bodies.size(),
+                                        .late = event.late,
                                         .stored = event.stored && part == 0});
         if (delivery.stored)
             changes_.transformed.push_back(delivery);

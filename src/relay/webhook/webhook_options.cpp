@@ -125,6 +125,8 @@ constexpr relay::KnownOption<Options> known_options[] = {
     {"max_in_flight", "number",
      [](Options &to, const Option &from) { to.max_in_flight = whole_number(from, "requests", 1, 64); }},
     {"max_rate", "number", set_max_rate},
+    {"max_retained", "number",
+     [](Options &to, const Option &from) { to.max_retained = whole_number(from, "megabytes", 1, 1'000'000'000); }},
     {"mirror", "boolean", [](Options &to, const Option &from) { to.mirror = relay::truth(from); }},
     {"project_id", "string or number", set_tenant<&Options::project_id>},
     {"requests", "object", [](Options &to, const Option &from) { to.requests = Routes(from); }},

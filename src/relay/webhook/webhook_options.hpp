@@ -30,6 +30,7 @@ struct Options {
     double max_rate = 0;  // requests per second; 0: no limit
     int max_in_flight = 8;
     int max_backlog = 100'000;
+    int max_retained = 0;   // megabytes; 0: the server's setting applies
     int dead_retention = 0; // seconds; 0: dead deliveries are kept
     std::vector<int> retry_schedule{5, 300, 1800, 7200, 18'000, 36'000, 50'400, 72'000, 86'400}; // seconds
     bool has_own_schedule = false; // the user has set it, so there are no extra tries

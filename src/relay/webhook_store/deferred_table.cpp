@@ -1,113 +1,91 @@
 #include "relay/webhook_store/deferred_table.hpp"
 
 #include "pg/typed_query.hpp"
-#include "relay/store/parked_table.hpp"
+#include "relay/webhook_store/event_reader.hpp"
 
 namespace outbox::webhook {
 
-namespace {
-
-// Of payload for one endpoint, so that several have their turn before the scheduler must write.
-constexpr std::size_t bytes_per_load = 256 << 10;
-
-void remove_taken(const std::vector<TakenIds> &taken)
-{
-    static pg::Query<> erase(R"sql(
-        DELETE FROM outbox.webhook_deferred WHERE webhook_id = $1 AND page = $2 AND cardinality(ids) <= $3)sql");
-    static pg::Query<> shorten(R"sql(
-        UPDATE outbox.webhook_deferred SET ids = ids[$3 + 1:], lowest_id = (SELECT min(id) FROM unnest(ids[$3 + 1:]) AS id)
-         WHERE webhook_id = $1 AND page = $2)sql");
-    static pg::Query<> record("SELECT outbox.record_undelivered($1, 'dropped', $2)");
-    for (const TakenIds &each : taken) {
-        if (each.count == 0)
-            continue;
-        erase({each.webhook, each.page, each.count});
-        shorten({each.webhook, each.page, each.count});
-        if (!each.lost.empty())
-            record({each.webhook, each.lost});
-    }
-}
-
-} // namespace
-
 void write_deferred(const Changes &changes)
 {
+    static pg::Query<> erase(R"sql(
+        DELETE FROM outbox.webhook_deferred WHERE ctid = ANY (ARRAY(
+            SELECT (SELECT ctid FROM outbox.webhook_deferred WHERE webhook_id = c.webhook AND page = c.page AND cardinality(ids) <= c.events)
+              FROM unnest($1, $2, $3) AS c (webhook, page, events))))sql");
+    static pg::Query<> shorten(R"sql(
+        UPDATE outbox.webhook_deferred AS d
+           SET (ids, lowest_id) = (SELECT array_agg(id), min(id) FROM unnest(d.ids) AS id WHERE id <> ALL (c.ids))
+          FROM (SELECT webhook, page, ids::bigint[] FROM unnest($1, $2, $3) AS c (webhook, page, ids) OFFSET 0) AS c,
+               LATERAL (SELECT ctid FROM outbox.webhook_deferred WHERE webhook_id = c.webhook AND page = c.page LIMIT 1) AS found
+         WHERE d.ctid = found.ctid)sql");
     static pg::Query<> append(R"sql(
-        INSERT INTO outbox.webhook_deferred AS d (webhook_id, page, lowest_id, ids)
-        SELECT webhook, page, lowest_id, ids::bigint[] FROM unnest($1, $2, $3, $4) AS c (webhook, page, lowest_id, ids)
-            ON CONFLICT (webhook_id, page) DO UPDATE SET ids = d.ids || excluded.ids, lowest_id = least(d.lowest_id, excluded.lowest_id))sql");
-    static pg::Query<> record(R"sql(
-        SELECT outbox.record_undelivered(webhook, 'dropped', array_agg(outbox.event_number(event_id)))
-          FROM unnest($1, $2::uuid[]) AS c (webhook, event_id) GROUP BY webhook)sql");
-    remove_taken(changes.taken);
+        INSERT INTO outbox.webhook_deferred AS d (webhook_id, page, lowest_id, highest_id, ids)
+        SELECT webhook, page, lowest_id, highest_id, ids::bigint[] FROM unnest($1, $2, $3, $4, $5) AS c (webhook, page, lowest_id, highest_id, ids)
+            ON CONFLICT (webhook_id, page) DO UPDATE
+           SET ids = d.ids || excluded.ids, lowest_id = least(d.lowest_id, excluded.lowest_id),
+               highest_id = greatest(d.highest_id, excluded.highest_id))sql");
+    static pg::Query<> record("SELECT outbox.record_undelivered($1, 'dropped', $2)");
     pg::Batch rows;
-    for (const auto &[page, ids] : changes.deferred)
-        rows.add(page.first, page.second, std::ranges::min(ids), pg::array_text(ids));
+    for (const auto &[place, ids] : changes.removed)
+        rows.add(place.first, place.second, std::ssize(ids));
+    rows.run(erase);
+    for (const auto &[place, ids] : changes.removed)
+        if (ids.size() < Scheduler::ids_per_page)
+            rows.add(place.first, place.second, pg::array_text(ids));
+    rows.run(shorten);
+    for (const auto &[place, ids] : changes.appended)
+        rows.add(place.first, place.second, std::ranges::min(ids), std::ranges::max(ids), pg::array_text(ids));
     rows.run(append);
-    for (const auto &[webhook, event_id] : changes.dropped)
-        rows.add(webhook, event_id);
-    rows.run(record);
+    for (const auto &[webhook, ids] : changes.lost)
+        record({webhook, ids});
 }
 
-void load_deferred(Router &router, WallTime now)
+// The pages also have the IDs of deliveries in the queue, which are passed over.
+bool load_deferred(Router &router, const Endpoint &endpoint, int room, WallTime now)
 {
-    static pg::Query<std::int64_t, WallTime, std::int64_t> select(R"sql(
-        SELECT page, queued_at, unnest(ids[:$2::integer])
-          FROM (SELECT * FROM outbox.webhook_deferred WHERE webhook_id = $1 ORDER BY page LIMIT 1) AS oldest)sql");
+    static pg::Query<std::int64_t, WallTime, std::string> select(R"sql(
+        SELECT page, queued_at, array_to_string(ids, ' ') FROM outbox.webhook_deferred
+         WHERE webhook_id = $1 AND page >= $2 ORDER BY page LIMIT 1)sql");
     Scheduler &scheduler = router.scheduler();
-    const Endpoint &endpoint = scheduler.next_to_catch_up();
-    const auto rows = select({endpoint.config.id, std::max<std::int64_t>(endpoint.room(), 0)});
-    TakenIds taken{.webhook = endpoint.config.id};
-    std::size_t bytes = 0;
-    // The log is read in ascending order, but a page's IDs ascend only within each of the lane's windows.
-    while (taken.count < std::ssize(rows) && bytes < bytes_per_load && !endpoint.is_held()) {
-        std::vector<log::EventId> run;
-        for (auto row = rows.begin() + taken.count;
-             row != rows.end() && (run.empty() || run.back().value < std::get<2>(*row)); ++row)
-            run.push_back({std::get<2>(*row)});
-        auto next = run.begin();
-        const auto pass_missing = [&](log::EventId until) {
-            for (; next != run.end() && *next < until; ++next)
-                taken.lost.push_back(next->value);
-        };
-        const auto stopped_at = relay::read_from_log(run, bytes_per_load - bytes, [&](const log::EventView &event) {
-            if (endpoint.is_held() || scheduler.hold_for(taken.webhook, event, now))
-                return;
-            pass_missing(event.id);
-            ++next;
-            bytes += event.payload.size();
-            router.catch_up(taken.webhook, event, std::get<1>(rows.front()), now);
-        });
-        if (!stopped_at && !endpoint.is_held())
-            pass_missing({INT64_MAX});
-        taken.page = std::get<0>(rows.front());
-        taken.count += static_cast<int>(next - run.begin());
+    const WebhookId id = endpoint.config.id;
+    std::vector<Delivery> events;
+    for (std::int64_t next_page = endpoint.read_page; std::ssize(events) < room;) {
+        const auto rows = select({id, next_page});
+        if (rows.empty())
+            break;
+        const auto &[page, queued_at, ids] = rows.front();
+        std::unordered_set<std::int64_t> queued;
+        for (const Delivery &each : endpoint.queue)
+            if (each.page == page)
+                queued.insert(each.event);
+        char *end = nullptr;
+        for (const char *next = ids.c_str(); *next != '\0' && std::ssize(events) < room; next = end)
+            if (const std::int64_t event = std::strtoll(next, &end, 10); !queued.contains(event))
+                events.push_back({.webhook = id, .event = event, .page = page, .queued_at = queued_at});
+        next_page = page + 1;
     }
-    scheduler.took_deferred(std::move(taken), now);
+    EventReader reader(events);
+    for (const Delivery &each : events) {
+        if (!reader.may_read(each.event))
+            break;
+        const log::EventView *event = reader.read(each.event);
+        if (event != nullptr && scheduler.hold_for(id, *event, now))
+            break;
+        if (auto delivery = event != nullptr ? router.remake(endpoint.config, *event) : std::nullopt) {
+            delivery->page = each.page;
+            delivery->queued_at = each.queued_at;
+            scheduler.add(std::move(*delivery), now);
+        } else {
+            scheduler.forget(each, event == nullptr, now);
+        }
+    }
+    return !events.empty();
 }
 
-// A slice that is removed before an older one is not noticed here, but by load_deferred().
-std::int64_t expire_deferred(WebhookId id, State &state)
+bool is_in_list(WebhookId id, std::int64_t event)
 {
-    static pg::Query<std::int64_t, std::int64_t, std::int64_t> expire(R"sql(
-        WITH log AS MATERIALIZED (SELECT coalesce(min(id), 9223372036854775807) AS oldest FROM outbox.event),
-        split AS MATERIALIZED (
-            SELECT page, lost, kept, lowest_kept
-              FROM outbox.webhook_deferred, log,
-                   LATERAL (SELECT array_agg(id) FILTER (WHERE id < oldest), array_agg(id ORDER BY place) FILTER (WHERE id >= oldest),
-                                   min(id) FILTER (WHERE id >= oldest)
-                              FROM unnest(ids) WITH ORDINALITY AS u (id, place)) AS parts (lost, kept, lowest_kept)
-             WHERE webhook_id = $1 AND lowest_id < oldest),
-        emptied AS (DELETE FROM outbox.webhook_deferred WHERE webhook_id = $1 AND page IN (SELECT page FROM split WHERE kept IS NULL)),
-        shortened AS (UPDATE outbox.webhook_deferred AS d SET ids = kept, lowest_id = lowest_kept
-                        FROM split WHERE d.webhook_id = $1 AND d.page = split.page AND kept IS NOT NULL),
-        total AS (SELECT sum(outbox.record_undelivered($1, 'dropped', lost))::bigint AS events FROM split)
-        UPDATE outbox.webhook_state SET deferred = greatest(deferred - events, 0), dropped = dropped + events, dropped_at = now()
-          FROM total WHERE webhook_id = $1 AND events > 0 RETURNING events, deferred, dropped)sql");
-    std::int64_t lost = 0;
-    if (const auto rows = expire({id}); !rows.empty())
-        std::tie(lost, state.deferred, state.dropped) = rows.front();
-    return lost;
+    static pg::Query<> select(R"sql(
+        SELECT FROM outbox.webhook_deferred WHERE webhook_id = $1 AND $2 BETWEEN lowest_id AND highest_id AND $2 = ANY (ids) LIMIT 1)sql");
+    return !select({id, event}).empty();
 }
 
 std::int64_t unused_page(WebhookId id)

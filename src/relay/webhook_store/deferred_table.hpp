@@ -1,7 +1,8 @@
-// outbox.webhook_deferred, which has the IDs of the events that wait in the log, in pages and in the order in which the
-// lane has read them. C++ regime, inside a transaction.
+// outbox.webhook_deferred, which has each webhook's list of event IDs, in pages and in the order in which the lane has
+// read them. C++ regime, inside a transaction.
 //
-// IDs leave their page in the checkpoint that stores their pending deliveries, so a crash can only repeat requests.
+// An ID leaves its page in the checkpoint that records the delivery's end or its row, so a crash can only repeat
+// requests.
 #pragma once
 
 #include "relay/webhook/router.hpp"
@@ -10,12 +11,11 @@ namespace outbox::webhook {
 
 void write_deferred(const Changes &changes);
 
-// Adds deferred events of the next endpoint that has room for them. Requires that its changes are written.
-void load_deferred(Router &router, WallTime now);
+// Adds up to so many deferred events of the endpoint. Returns false if it has found none. Requires that the changes are
+// written.
+bool load_deferred(Router &router, const Endpoint &endpoint, int room, WallTime now);
 
-// Counts the deferred events that are older than the log as dropped, in outbox.webhook_state and in `state`. Returns
-// their number.
-std::int64_t expire_deferred(WebhookId id, State &state);
+bool is_in_list(WebhookId id, std::int64_t event);
 
 // The number of a page after all that the webhook has.
 std::int64_t unused_page(WebhookId id);

@@ -6,6 +6,7 @@
 #include "log/utf8.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
+#include "relay/webhook_store/event_reader.hpp"
 #include "relay/webhook_store/mirror_table.hpp"
 
 namespace outbox::webhook {
@@ -41,19 +42,20 @@ void insert(std::vector<Delivery> &deliveries)
     static pg::Query<> statement(R"sql(
         INSERT INTO outbox.webhook_delivery (webhook_id, id, key_hash, attempts, dead, message_id, event_type, content_type, body, queued_at,
                                              next_attempt_at, first_failed_at, job_id, headers, awaits_transform, event_id,
-                                             effect, entity_type, entity_id)
+                                             effect, entity_type, entity_id, event_number, made_by, part, has_next_part, late)
         SELECT webhook, id, key, attempts, dead, message_id, event_type, content_type, body, coalesce(queued_at, now()),
                CASE WHEN due IS NOT NULL AND (SELECT id FROM outbox.webhook_delivery
                                                WHERE webhook_id = c.webhook AND key_hash BETWEEN c.key AND c.key AND NOT dead
                                                ORDER BY key_hash, id LIMIT 1) IS NULL
                     THEN due END,
-               first_failed_at, job_id, headers, awaits_transform, event_id, effect, entity_type, entity_id
+               first_failed_at, job_id, headers, awaits_transform, event_id, effect, entity_type, entity_id,
+               nullif(event, 0), nullif(made_by, 0), part, has_next_part, late
           -- In FROM, each unnest() would first copy its array into a tuplestore.
           FROM (SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5), unnest($6)::uuid, unnest($7), unnest($8), unnest($9),
                        unnest($10), unnest($11), unnest($12), unnest($13), unnest($14), unnest($15)::uuid, unnest($16), unnest($17),
-                       unnest($18), unnest($19))
+                       unnest($18), unnest($19), unnest($20), unnest($21), unnest($22), unnest($23), unnest($24))
                AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id, headers,
-                     awaits_transform, event_id, queued_at, effect, entity_type, entity_id))sql");
+                     awaits_transform, event_id, queued_at, effect, entity_type, entity_id, event, made_by, part, has_next_part, late))sql");
     std::ranges::sort(deliveries, {}, &Delivery::id);
     std::set<std::pair<WebhookId, std::int64_t>> keys;
     pg::Batch rows;
@@ -68,12 +70,14 @@ void insert(std::vector<Delivery> &deliveries)
         const Content &content = *each.content;
         const bool first = !each.dead && keys.emplace(each.webhook, each.key).second;
         const auto [effect, entity_type, entity_id] = mirror_columns(each);
+        const auto body = each.must_keep_body() ? std::optional(from_utf8(content.body)) : std::nullopt;
         rows.add(each.webhook, each.id, each.key, each.attempts, each.dead, content.message_id,
-                 relay::in_database(content.event_type), content.content_type, from_utf8(content.body),
-                 first ? due : WallTime{}, each.first_failed_at, content.job,
-                 each.context.empty() ? std::nullopt : std::optional(from_utf8(each.context)), each.awaits_transform,
-                 content.event_id, each.queued_at, effect, entity_type, entity_id);
-        if ((bytes += content.body.size()) > statement_bytes) {
+                 relay::in_database(content.event_type), content.content_type, body, first ? due : WallTime{},
+                 each.first_failed_at, content.job,
+                 each.event == 0 ? std::optional(from_utf8(each.context)) : std::nullopt, each.awaits_transform,
+                 content.event_id, each.queued_at, effect, entity_type, entity_id, each.event, each.made_by, each.part,
+                 each.has_next_part, each.late);
+        if ((bytes += body.value_or("").size()) > statement_bytes) {
             rows.run(statement);
             bytes = 0;
         }
@@ -81,17 +85,19 @@ void insert(std::vector<Delivery> &deliveries)
     rows.run(statement);
 }
 
-// The row stays, so it remains the one that is due if it was.
+// The row stays, so it remains the one that is due if it was. Without an event, its body is the only envelope.
 void write_transformed(const std::vector<Delivery> &deliveries)
 {
     static pg::Query<> update(R"sql(
-        UPDATE outbox.webhook_delivery AS d SET body = c.body, awaits_transform = false, attempts = 0, first_failed_at = NULL
-          FROM unnest($1, $2, $3) AS c (webhook, id, body),
+        UPDATE outbox.webhook_delivery AS d
+           SET body = c.body, made_by = c.made_by, has_next_part = c.has_next_part, awaits_transform = false, attempts = 0,
+               first_failed_at = NULL, envelope = CASE WHEN event_number IS NULL THEN d.body END
+          FROM unnest($1, $2, $3, $4, $5) AS c (webhook, id, body, made_by, has_next_part),
                LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
          WHERE d.ctid = found.ctid)sql");
     pg::Batch rows;
     for (const Delivery &each : deliveries)
-        rows.add(each.webhook, each.id, from_utf8(each.content->body));
+        rows.add(each.webhook, each.id, from_utf8(each.content->body), each.made_by, each.has_next_part);
     rows.run(update);
 }
 
@@ -109,29 +115,16 @@ void write_first_failures(const std::vector<Delivery> &deliveries)
     rows.run(update);
 }
 
-void write_envelopes(const std::vector<Delivery> &deliveries)
-{
-    static pg::Query<> update(R"sql(
-        UPDATE outbox.webhook_delivery AS d SET envelope = c.envelope, part = c.part, has_next_part = c.has_next_part
-          FROM unnest($1, $2, $3, $4, $5) AS c (webhook, id, envelope, part, has_next_part),
-               LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
-         WHERE d.ctid = found.ctid)sql");
-    pg::Batch rows;
-    for (const Delivery &each : deliveries)
-        rows.add(each.webhook, each.id, from_utf8(each.envelope->body), each.part, each.has_next_part);
-    rows.run(update);
-}
-
 void write_deaths(const std::vector<Death> &deaths)
 {
     static pg::Query<> update(R"sql(
-        UPDATE outbox.webhook_delivery AS d SET died_at = c.at, last_error = c.error
-          FROM unnest($1, $2, $3, $4) AS c (webhook, id, at, error),
+        UPDATE outbox.webhook_delivery AS d SET died_at = c.at, last_error = c.error, body = coalesce(d.body, c.body)
+          FROM unnest($1, $2, $3, $4, $5) AS c (webhook, id, at, error, body),
                LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
          WHERE d.ctid = found.ctid)sql");
     pg::Batch rows;
     for (const Death &each : deaths)
-        rows.add(each.webhook, each.id, each.at, relay::in_database(each.error));
+        rows.add(each.webhook, each.id, each.at, relay::in_database(each.error), from_utf8(each.content->body));
     rows.run(update);
 }
 
@@ -155,36 +148,78 @@ void schedule_keys(pg::Batch &keys)
     keys.run(schedule);
 }
 
-using DueQuery =
-    pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string, WallTime, WallTime,
-              std::string, bool, std::optional<std::int64_t>, pg::Value, int, bool, pg::Value, pg::Value, pg::Value>;
+using DueQuery = pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string,
+                           WallTime, WallTime, std::string, bool, std::optional<std::int64_t>, pg::Value, int, bool,
+                           pg::Value, pg::Value, pg::Value, std::int64_t, std::int64_t, bool>;
 
 // For DueQuery.
 constexpr const char *select_list = R"sql(
-        SELECT id, key_hash, attempts, message_id, event_type, content_type, body, queued_at, first_failed_at, coalesce(headers, ''),
-               awaits_transform, job_id, event_id, part, has_next_part, effect, entity_type, entity_id)sql";
+        SELECT id, key_hash, attempts, message_id, event_type, content_type, coalesce(body, ''), queued_at, first_failed_at,
+               coalesce(headers, ''), awaits_transform, job_id, event_id, part, has_next_part, effect, entity_type, entity_id,
+               coalesce(event_number, 0), coalesce(made_by, 0), late)sql";
 
-std::vector<Delivery> read_deliveries(const Config &config, DueQuery &select, const pg::Arguments &arguments)
+// Gives a row what today's options make of its event. A transform's result stays, unless the transform has changed.
+// It also stays without a transform, which may have hidden something.
+void refresh(Delivery &row, Delivery made, std::int64_t current_transform)
+{
+    row.context = std::move(made.context);
+    if (row.made_by != 0 && (current_transform == 0 || row.made_by == current_transform))
+        return;
+    row.made_by = 0;
+    row.awaits_transform = made.awaits_transform;
+    Content content = *made.content;
+    content.message_id = row.content->message_id;
+    content.event_id = row.content->event_id;
+    row.content = std::make_shared<Content>(std::move(content));
+}
+
+// Leaves out the rows behind the reader's limit, which stay due, and those that cannot be sent.
+std::vector<Delivery> with_events(Router &router, const Config &config, std::vector<Delivery> rows)
+{
+    const std::int64_t current_transform = rows.empty() ? 0 : transform_version(config.options);
+    EventReader reader(rows);
+    std::vector<Delivery> deliveries;
+    for (Delivery &row : rows) {
+        if (row.event != 0) {
+            if (!reader.may_read(row.event))
+                break;
+            const log::EventView *event = reader.read(row.event);
+            auto made = event != nullptr ? router.remake(config, *event) : std::nullopt;
+            if (!made) {
+                router.scheduler().forget(std::move(row), event == nullptr, relay::wall_now());
+                continue;
+            }
+            refresh(row, std::move(*made), current_transform);
+        }
+        deliveries.push_back(std::move(row));
+    }
+    return deliveries;
+}
+
+std::vector<Delivery> read_rows(const Config &config, DueQuery &select, const pg::Arguments &arguments)
 {
     std::vector<Delivery> deliveries;
     for (const auto &[id, key, attempts, message_id, event_type, content_type, body, queued_at, first_failed_at,
-                      headers, awaits_transform, job, event_id, part, has_next_part, effect, entity_type, entity_id] :
-         select(arguments))
+                      headers, awaits_transform, job, event_id, part, has_next_part, effect, entity_type, entity_id,
+                      event, made_by, late] : select(arguments))
         deliveries.push_back(
             {.webhook = config.id,
              .id = id,
              .key = key,
              .content = std::make_shared<Content>(
                  Content{message_id, relay::in_utf8(event_type), content_type, relay::in_utf8(body), job, event_id}),
+             .event = event,
              .context = relay::in_utf8(headers),
              .change = config.options.mirror && effect ? stored_change(*effect, entity_type.value_or(""), entity_id)
                                                        : nullptr,
              .attempts = attempts,
              .first_failed_at = first_failed_at,
              .queued_at = queued_at,
+             .made_by = made_by,
              .part = part,
              .has_next_part = has_next_part,
              .awaits_transform = awaits_transform,
+             .late = late,
              .stored = true});
     return deliveries;
 }
@@ -213,11 +248,11 @@ std::string due_deliveries()
                      LIMIT $3) AS found))sql")
         .append(select_list)
         .append(R"sql(
-          FROM (SELECT d.*, sum(octet_length(body)) OVER (ORDER BY id) - octet_length(body) AS bytes_before
+          FROM (SELECT d.*, sum(octet_length(body)) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
                   FROM keys, LATERAL (SELECT * FROM outbox.webhook_delivery
                                        WHERE webhook_id = $1 AND key_hash BETWEEN keys.key_hash AND keys.key_hash AND NOT dead
                                        ORDER BY key_hash, id LIMIT (SELECT $3 / count(*) FROM keys)) AS d) AS due
-         WHERE bytes_before < 1000000 ORDER BY id)sql");
+         WHERE coalesce(bytes_before, 0) < 1000000 ORDER BY id)sql");
 }
 
 void end_failure_without_cause(WebhookId id)
@@ -263,18 +298,18 @@ void write_deliveries(Changes &changes)
     insert(changes.inserted);
     write_first_failures(changes.updated);
     write_deaths(changes.deaths);
-    write_envelopes(changes.envelopes);
     write_recoveries(changes);
     schedule_for_mirrors(changes);
 }
 
-void load_deliveries(Scheduler &scheduler)
+void load_deliveries(Router &router)
 {
     static DueQuery select(due_deliveries());
     static pg::Query<WallTime> next(R"sql(
         SELECT next_attempt_at FROM outbox.webhook_delivery
          WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND key_hash <> ALL ($2)
          ORDER BY next_attempt_at LIMIT 1)sql");
+    Scheduler &scheduler = router.scheduler();
     const Endpoint &endpoint = scheduler.next_to_refill();
     const WebhookId id = endpoint.config.id;
     std::set<std::int64_t> keys;
@@ -284,11 +319,13 @@ void load_deliveries(Scheduler &scheduler)
     const bool wants_untried = endpoint.search.load == Try::first;
 
     std::vector<Delivery> deliveries =
-        read_deliveries(endpoint.config, select,
-                        {id, in_memory, scheduler.load_size(endpoint), wants_untried, Search::depth,
-                         endpoint.search.promising, endpoint.policy.probes_oldest()});
-    if (endpoint.config.options.mirror && !deliveries.empty()) {
-        screen_for_mirror(scheduler, endpoint, deliveries);
+        read_rows(endpoint.config, select,
+                  {id, in_memory, scheduler.load_size(endpoint), wants_untried, Search::depth,
+                   endpoint.search.promising, endpoint.policy.probes_oldest()});
+    if (!deliveries.empty()) {
+        deliveries = with_events(router, endpoint.config, std::move(deliveries));
+        if (endpoint.config.options.mirror)
+            screen_for_mirror(router, endpoint, deliveries);
         if (deliveries.empty())
             return scheduler.load_again(id);
     }
@@ -298,11 +335,24 @@ void load_deliveries(Scheduler &scheduler)
     scheduler.loaded(id, {}, later.empty() ? WallTime::max() : std::get<0>(later.front()));
 }
 
-Delivery read_delivery(const Config &config, std::int64_t id)
+std::optional<Delivery> read_delivery(Router &router, const Config &config, std::int64_t id)
 {
     static DueQuery select(std::string(select_list) +
                            " FROM outbox.webhook_delivery WHERE webhook_id = $1 AND id = $2 LIMIT 1");
-    return read_deliveries(config, select, {config.id, id}).at(0);
+    std::vector<Delivery> found = with_events(router, config, read_rows(config, select, {config.id, id}));
+    return found.empty() ? std::nullopt : std::optional(std::move(found.front()));
+}
+
+// Nothing is known of the functions that the transform calls, or of the tables that it reads.
+std::int64_t transform_version(const Options &options)
+{
+    static pg::Query<std::int64_t> select(R"sql(
+        SELECT hashtextextended(($1, $2, prosrc, proconfig, pg_get_function_sqlbody(oid))::text, 0) | 1 FROM pg_proc
+         WHERE oid = to_regprocedure($1 || '(jsonb, text)'))sql");
+    if (!options.has_transform())
+        return 0;
+    const auto rows = select({relay::in_database(options.transform.function), options.sends_lines});
+    return rows.empty() ? 0 : std::get<0>(rows.front());
 }
 
 void schedule_heads(WebhookId id, const std::vector<std::int64_t> &keys)
@@ -337,16 +387,37 @@ void make_deliveries_due(WebhookId id)
     update({id});
 }
 
-std::vector<std::string> skip_deliveries(WebhookId id, const std::string &event_id, const std::string &reason)
+std::vector<std::string> skip_deliveries(Router &router, const Config &config, const std::string &event_id,
+                                         const std::string &reason)
 {
+    std::vector<Death> deaths;
     std::vector<std::string> messages;
-    for (auto &[message_id] : pg::select<std::string>(R"sql(
-            UPDATE outbox.webhook_delivery SET dead = true, skipped = true, died_at = now(), next_attempt_at = NULL, last_error = $3
-             WHERE webhook_id = $1 AND NOT dead AND $2::uuid IN (message_id, event_id) RETURNING message_id)sql",
-                                                      {id, event_id, reason}))
-        messages.push_back(std::move(message_id));
-    end_failure_without_cause(id);
+    for (const auto &[id] : pg::select<std::int64_t>(R"sql(
+            SELECT id FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead AND $2::uuid IN (message_id, event_id))sql",
+                                                     {config.id, event_id}))
+        if (const auto delivery = read_delivery(router, config, id)) {
+            pg::change("UPDATE outbox.webhook_delivery SET dead = true, skipped = true, next_attempt_at = NULL"
+                       " WHERE webhook_id = $1 AND id = $2",
+                       {config.id, id});
+            deaths.push_back({config.id, id, relay::wall_now(), relay::in_utf8(reason), delivery->content});
+            messages.push_back(delivery->content->message_id);
+        }
+    write_deaths(deaths);
+    end_failure_without_cause(config.id);
     return messages;
+}
+
+std::pair<std::int64_t, std::vector<std::string>> drop_deliveries(WebhookId id, std::int64_t last_event)
+{
+    const auto rows = pg::select<std::int64_t, pg::Value>(
+        "SELECT events, message_id FROM outbox.drop_deliveries($1, $2) LEFT JOIN unnest(pending) AS message_id ON true",
+        {id, last_event});
+    std::vector<std::string> messages;
+    for (const auto &[events, message_id] : rows)
+        if (message_id)
+            messages.push_back(*message_id);
+    end_failure_without_cause(id);
+    return {std::get<0>(rows.at(0)), std::move(messages)};
 }
 
 std::vector<std::string> discard_job_deliveries(WebhookId id, std::int64_t job)
@@ -361,16 +432,17 @@ std::vector<std::string> discard_job_deliveries(WebhookId id, std::int64_t job)
 bool has_deliveries_of_tenants(WebhookId id)
 {
     static pg::Query<> select(R"sql(
-        SELECT FROM (SELECT message_id, event_id, envelope, body FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead
+        SELECT FROM (SELECT * FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead
                      UNION ALL
-                     SELECT message_id, event_id, envelope, body FROM outbox.webhook_delivery WHERE webhook_id = $1 AND dead) AS d
-         WHERE coalesce(outbox.tenant_of_delivery(coalesce(event_id, message_id), coalesce(envelope, body)) <> '{}',
+                     SELECT * FROM outbox.webhook_delivery WHERE webhook_id = $1 AND dead) AS d
+         WHERE coalesce(outbox.tenant_of_delivery(event_number, coalesce(event_id, message_id), coalesce(envelope, body)) <> '{}',
                         EXISTS (SELECT FROM outbox.rules WHERE jsonb_strip_nulls(rule) ?| '{workspace_id, project_id}'))
          LIMIT 1)sql");
     return !select({id}).empty();
 }
 
-// A body that was made for all tenants is not redacted, so that of a row which has moved is in doubt too.
+// A body that was made for all tenants is not redacted, so that of a row which has moved is in doubt too. A pending
+// delivery without a body is judged when it is loaded.
 std::vector<std::string> remove_deliveries_of_others(WebhookId id)
 {
     std::vector<std::string> messages;
@@ -380,8 +452,8 @@ std::vector<std::string> remove_deliveries_of_others(WebhookId id)
                                                                                       'project_id', options ->> 'project_id')) AS is_own,
                        tenant ? 'moved' AS has_moved
                   FROM outbox.webhook_delivery JOIN outbox.webhook USING (webhook_id),
-                       outbox.tenant_of_delivery(coalesce(event_id, message_id), coalesce(envelope, body)) AS tenant
-                 WHERE webhook_id = $1 AND event_type <> $2),
+                       outbox.tenant_of_delivery(event_number, coalesce(event_id, message_id), coalesce(envelope, body)) AS tenant
+                 WHERE webhook_id = $1 AND event_type <> $2 AND body IS NOT NULL),
             of_others AS (DELETE FROM outbox.webhook_delivery WHERE webhook_id = $1 AND id IN (SELECT id FROM judged WHERE NOT is_own)),
             in_doubt AS (
                 UPDATE outbox.webhook_delivery

@@ -11,11 +11,9 @@ namespace {
 constexpr const char *find_delivery = R"sql(
     SELECT r.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, d.queued_at,
            concat(CASE WHEN d.dead THEN 'a call of outbox.resend() or outbox.discard_dead()'
-                       WHEN w.state IN ('paused', 'disabled') THEN 'a call of outbox.resume_destination(), because the webhook is ' || w.state
-                       WHEN w.state = 'holding' THEN 'a decision about the tenant of the webhook'
-                       WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
-                       WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
-                       ELSE 'its turn' END,
+                       ELSE outbox.webhook_waits_for(w.state, CASE WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
+                                                                   WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
+                                                                   ELSE 'its turn' END) END,
                   ' (webhook "', w.name, '"', ', and ' || nullif(count(*) OVER () - 1, 0) || ' more', ')'),
            d.attempts,
            CASE WHEN d.next_attempt_at IS NOT NULL AND w.state IN ('active', 'failing') THEN greatest(d.next_attempt_at, w.backoff_until) END,
@@ -36,9 +34,9 @@ constexpr const char *find_drops = R"sql(
      ORDER BY w.dropped_at >= e.created_at IS NOT TRUE, w.name LIMIT 1)sql";
 
 constexpr const char *find_deferred = R"sql(
-    SELECT r.name, d.queued_at, format('room in the backlog (webhook "%s")', w.name)
-      FROM r, outbox.webhook_deferred AS d JOIN outbox.webhook AS w USING (webhook_id)
-     WHERE d.lowest_id <= $1 AND $1 = ANY (d.ids) AND EXISTS (SELECT FROM outbox.event WHERE id = $1) ORDER BY w.name LIMIT 1)sql";
+    SELECT r.name, d.queued_at, format('%s (webhook "%s")', outbox.webhook_waits_for(w.state, 'its turn'), w.name)
+      FROM r, outbox.webhook_deferred AS d JOIN outbox.webhooks AS w USING (webhook_id)
+     WHERE $1 BETWEEN d.lowest_id AND d.highest_id AND $1 = ANY (d.ids) ORDER BY w.name LIMIT 1)sql";
 
 // Runs a query in which `r` is the relay for webhooks.
 template <typename... Columns>

@@ -5,6 +5,7 @@
 #include "pg/json_options.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
+#include "relay/webhook_store/announce.hpp"
 #include "relay/webhook_store/deferred_table.hpp"
 #include "relay/webhook_store/delivery_table.hpp"
 #include "relay/webhook/url.hpp"
@@ -55,9 +56,8 @@ State load_state(WebhookId id)
         std::tie(state.last_id, state.backlog, state.dead, state.delivered, state.failed, state.dropped,
                  state.failing_since, state.disabled_at, state.not_before, state.outage_since, state.filtered,
                  state.deferred, state.held_at) = rows.front();
-    if (state.deferred > 0)
-        state.next_page = unused_page(id);
-    if (state.backlog > 0)
+    state.next_page = unused_page(id);
+    if (state.backlog + state.deferred > 0)
         state.policy = load_policy(id);
     return state;
 }
@@ -111,13 +111,16 @@ void configure_endpoint(Router &router, Config config)
 {
     static pg::Query<> forget_requests(R"sql(
         UPDATE outbox.webhook_attempt SET request_headers = NULL, request_body = NULL WHERE webhook_id = $1 AND request_body IS NOT NULL)sql");
+    // For the rules of a mirror, which see only the rows.
+    static pg::Query<> await_transform(R"sql(
+        UPDATE outbox.webhook_delivery SET awaits_transform = true
+         WHERE webhook_id = $1 AND NOT dead AND body IS NULL AND NOT awaits_transform AND ($2 OR event_type <> $3))sql");
     const WebhookId id = config.id;
     if (!config.options.log_requests)
         forget_requests({id});
-    State state = load_state(id);
-    const std::int64_t lost = state.deferred > 0 ? expire_deferred(id, state) : 0;
-    router.configure(std::move(config), state, relay::wall_now());
-    router.scheduler().note_lost(id, lost, relay::wall_now());
+    if (config.options.has_transform())
+        await_transform({id, transforms_pings(config.options), ping_type});
+    router.configure(std::move(config), load_state(id), relay::wall_now());
 }
 
 // One query serves all of them, because each use of the view reads the pauses of all restored destinations.
@@ -203,11 +206,13 @@ void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
                dropped_at = CASE WHEN excluded.dropped > s.dropped THEN now() ELSE s.dropped_at END)sql");
     pg::Batch rows;
     for (const WebhookId id : changes.touched) {
-        const State &state = endpoints.at(id).state;
-        const FailurePolicy &policy = endpoints.at(id).policy;
-        rows.add(id, state.last_id, state.backlog, state.dead, state.delivered, state.failed, state.dropped,
-                 state.failing_since, state.disabled_at, state.not_before, state.outage_since, state.filtered,
-                 state.deferred, policy.mostly_fails() ? policy.arrears_since() : WallTime{},
+        const Endpoint &endpoint = endpoints.at(id);
+        const State &state = endpoint.state;
+        const FailurePolicy &policy = endpoint.policy;
+        rows.add(id, state.last_id, state.backlog - endpoint.in_pages, state.dead, state.delivered, state.failed,
+                 state.dropped, state.failing_since, state.disabled_at, state.not_before, state.outage_since,
+                 state.filtered, state.deferred + endpoint.in_pages,
+                 policy.mostly_fails() ? policy.arrears_since() : WallTime{},
                  state.backlog > 0 ? pg::Value(pg::array_text(policy.save())) : std::nullopt, state.held_at);
     }
     rows.run(upsert);
@@ -225,31 +230,83 @@ void write_delete_routes(const Changes &changes)
         update({route.first, relay::in_database(route.second), counts.found, counts.missed});
 }
 
+struct Skip {
+    std::string event_id;
+    std::string reason;
+    std::optional<std::int64_t> listed_event;
+};
+
 // What the rows of outbox.webhook_change ask of one webhook, besides a reload.
 struct Request {
     bool resumes = false;
     bool clears_loss = false;
     bool retries_now = false;
-    std::vector<std::pair<std::string, std::string>> skips; // event IDs with their reasons
+    std::vector<Skip> skips;
     std::vector<std::int64_t> cancelled_jobs;
+    std::int64_t drops_through = 0;
 };
 
 std::map<WebhookId, Request> take_requests()
 {
-    static pg::Query<WebhookId, bool, bool, pg::Value, pg::Value, bool, std::optional<std::int64_t>> take(R"sql(
-        DELETE FROM outbox.webhook_change RETURNING webhook_id, retry, retry_now IS TRUE, skip, reason, keeps_loss IS TRUE, cancelled_job)sql");
+    using Number = std::optional<std::int64_t>;
+    static pg::Query<WebhookId, bool, bool, pg::Value, pg::Value, bool, Number, Number, Number> take(R"sql(
+        DELETE FROM outbox.webhook_change
+        RETURNING webhook_id, retry, retry_now IS TRUE, skip, reason, keeps_loss IS TRUE, cancelled_job, skip_number, drop_through)sql");
     std::map<WebhookId, Request> requests;
-    for (const auto &[id, retry, retry_now, skip, reason, keeps_loss, cancelled_job] : take()) {
+    for (const auto &[id, retry, retry_now, skip, reason, keeps_loss, cancelled_job, skip_number, drop_through] :
+         take()) {
         Request &request = requests[id];
         request.resumes |= retry;
         request.clears_loss |= retry && !keeps_loss;
         request.retries_now |= retry_now;
+        request.drops_through = std::max(request.drops_through, drop_through.value_or(0));
         if (skip)
-            request.skips.emplace_back(*skip, reason.value_or(""));
+            request.skips.push_back({*skip, reason.value_or(""), skip_number});
         if (cancelled_job)
             request.cancelled_jobs.push_back(*cancelled_job);
     }
     return requests;
+}
+
+// A skipped event keeps its place in the order, in case it is resent. So all that the list has before it get rows too.
+// Far down a long list, that takes several reloads, between which the other webhooks are served.
+void reach_skipped(Router &router, const Endpoint &endpoint, const Skip &skip, WallTime until)
+{
+    constexpr int events_per_step = 1000;
+    const WebhookId id = endpoint.config.id;
+    while (skip.listed_event && !endpoint.is_held() && is_in_list(id, *skip.listed_event)) {
+        if (relay::wall_now() > until) {
+            pg::change(R"sql(
+                INSERT INTO outbox.webhook_change (webhook_id, retry, skip, reason, skip_number) VALUES ($1, false, $2::uuid, $3, $4))sql",
+                       {id, skip.event_id, skip.reason, skip.listed_event});
+            return;
+        }
+        load_deferred(router, endpoint, events_per_step, relay::wall_now());
+        router.scheduler().store_queue(id);
+        write_changes(router.scheduler());
+    }
+}
+
+// Returns how many events it has dropped.
+std::int64_t remove_requested(Router &router, const Endpoint &endpoint, const Request &request, WallTime until)
+{
+    const WebhookId id = endpoint.config.id;
+    const auto abandon = [&](const std::vector<std::string> &messages) {
+        for (const std::string &message_id : messages)
+            router.scheduler().abandon(id, message_id);
+    };
+    for (const Skip &skip : request.skips) {
+        reach_skipped(router, endpoint, skip, until);
+        abandon(skip_deliveries(router, endpoint.config, skip.event_id, skip.reason));
+    }
+    write_changes(router.scheduler());
+    for (const std::int64_t job : request.cancelled_jobs)
+        abandon(discard_job_deliveries(id, job));
+    if (request.drops_through == 0)
+        return 0;
+    const auto [events, messages] = drop_deliveries(id, request.drops_through);
+    abandon(messages);
+    return events;
 }
 
 } // namespace
@@ -285,14 +342,17 @@ void load_changed_endpoints(Router &router)
         UPDATE outbox.webhook_state SET failing_since = NULL, disabled_at = NULL, not_before = NULL, delete_routes = NULL,
                dropped_at = CASE WHEN NOT $2 THEN dropped_at END
          WHERE webhook_id = $1)sql");
+    Scheduler &scheduler = router.scheduler();
+    const std::map<WebhookId, Request> requests = take_requests();
+    for (const auto &[id, request] : requests)
+        scheduler.store_queue(id);
+    write_changes(scheduler);
+    const WallTime until = relay::wall_now() + std::chrono::milliseconds(200);
     std::vector<WebhookId> ids;
-    for (const auto &[id, request] : take_requests()) {
-        for (const auto &[event_id, reason] : request.skips)
-            for (const std::string &message_id : skip_deliveries(id, event_id, reason))
-                router.scheduler().abandon(id, message_id);
-        for (const std::int64_t job : request.cancelled_jobs)
-            for (const std::string &message_id : discard_job_deliveries(id, job))
-                router.scheduler().abandon(id, message_id);
+    std::map<WebhookId, std::int64_t> dropped;
+    for (const auto &[id, request] : requests) {
+        if (const auto endpoint = scheduler.endpoints().find(id); endpoint != scheduler.endpoints().end())
+            dropped[id] = remove_requested(router, endpoint->second, request, until);
         if (request.retries_now)
             make_deliveries_due(id);
         if (request.resumes) {
@@ -306,14 +366,20 @@ void load_changed_endpoints(Router &router)
     }
     if (!ids.empty())
         load_endpoints(router, ids);
+    for (const auto &[id, events] : dropped)
+        if (events > 0 && scheduler.endpoints().contains(id))
+            scheduler.note_dropped(id, events, "it is above max_retained", relay::wall_now());
 }
 
-void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoints)
+void write_changes(Scheduler &scheduler)
 {
-    write_states(changes, endpoints);
+    Changes changes = scheduler.take_changes();
+    write_deliveries(changes);
+    write_states(changes, scheduler.endpoints());
     write_attempts(changes);
     write_deferred(changes);
     write_delete_routes(changes);
+    announce(changes);
 }
 
 } // namespace outbox::webhook

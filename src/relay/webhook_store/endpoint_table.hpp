@@ -19,6 +19,7 @@ bool endpoints_changed();
 // Requires that the scheduler's changes are written.
 void load_changed_endpoints(Router &router);
 
-void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoints);
+// Takes the scheduler's changes, and writes them to all tables.
+void write_changes(Scheduler &scheduler);
 
 } // namespace outbox::webhook

@@ -199,7 +199,7 @@ std::map<std::int64_t, FailedKey> failed_keys(const Endpoint &endpoint, const st
 
 // A key with a successor leaves this load, and stays due for the next. One without keeps only its head, because a later
 // event may still become a successor.
-void screen_failed_keys(Scheduler &scheduler, const Endpoint &endpoint, std::vector<Delivery> &deliveries)
+void screen_failed_keys(Router &router, const Endpoint &endpoint, std::vector<Delivery> &deliveries)
 {
     const std::map<std::int64_t, FailedKey> failed = failed_keys(endpoint, deliveries);
     std::erase_if(deliveries, [&](const Delivery &each) {
@@ -214,29 +214,31 @@ void screen_failed_keys(Scheduler &scheduler, const Endpoint &endpoint, std::vec
             keys.push_back(key);
             successors.push_back(*each.successor);
         } else if (each.successor && bytes < successor_bytes_per_load) {
-            Delivery &successor = deliveries.emplace_back(read_delivery(endpoint.config, *each.successor));
-            successor.only_to_transform = true;
-            bytes += successor.content->body.size();
+            if (auto successor = read_delivery(router, endpoint.config, *each.successor)) {
+                successor->only_to_transform = true;
+                bytes += deliveries.emplace_back(std::move(*successor)).content->body.size();
+            }
         }
     }
     if (keys.empty())
         return;
     const WebhookId id = endpoint.config.id;
-    if (!remove_replaced(scheduler, id, earlier_of_rows, successors))
+    if (!remove_replaced(router.scheduler(), id, earlier_of_rows, successors))
         postpone_keys(id, keys);
 }
 
 } // namespace
 
-void screen_for_mirror(Scheduler &scheduler, const Endpoint &endpoint, std::vector<Delivery> &deliveries)
+void screen_for_mirror(Router &router, const Endpoint &endpoint, std::vector<Delivery> &deliveries)
 {
+    Scheduler &scheduler = router.scheduler();
     for (const auto &[oldest, newest] : barriers_of(endpoint.config.id)) {
         hold_later_events(endpoint.config.id, oldest, newest, deliveries);
         screen_truncation(scheduler, endpoint, newest, deliveries);
         if (oldest.key != newest.key)
             screen_truncation(scheduler, endpoint, oldest, deliveries);
     }
-    screen_failed_keys(scheduler, endpoint, deliveries);
+    screen_failed_keys(router, endpoint, deliveries);
 }
 
 // A key with a successor counts as new and untried, so that it need not wait for its turn among the failed ones.

@@ -10,12 +10,12 @@
 // through the table whenever a rule could apply. An event replaces nothing until its transform has given a result.
 #pragma once
 
-#include "relay/webhook/scheduler.hpp"
+#include "relay/webhook/router.hpp"
 
 namespace outbox::webhook {
 
 // Applies the rules to the due deliveries of a load, and leaves those that may enter memory. They ascend within a key.
-void screen_for_mirror(Scheduler &scheduler, const Endpoint &endpoint, std::vector<Delivery> &deliveries);
+void screen_for_mirror(Router &router, const Endpoint &endpoint, std::vector<Delivery> &deliveries);
 
 // After the changes are written, makes the keys due that have got a successor, or whose truncation has ended.
 void schedule_for_mirrors(const Changes &changes);
