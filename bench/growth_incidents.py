@@ -194,8 +194,8 @@ def handle_dead(trial: Trial, kind: str) -> None:
     trial.work("deliver them", trial.size, f"SELECT outbox.resend('{kind}', 'a')", has("delivered", trial.size + GOOD))
 
 
-def store_backlog(trial: Trial, **options: object) -> None:
-    trial.create("webhook", "a", critical=True, event_types="bad", **options)
+def store_backlog(trial: Trial) -> None:
+    trial.create("webhook", "a", critical=True, event_types="bad")
     trial.create("webhook", "b", critical=True, event_types="good")
     trial.value("SELECT outbox.pause_destination('webhook', 'a')")
     trial.work("store them", trial.size, emit("bad", trial.size), has("backlog", trial.size))
@@ -297,7 +297,6 @@ INCIDENTS = [
     Incident("Dead letters of an inbox", 4000, kill_in_inbox, lambda trial: handle_dead(trial, "inbox")),
     Incident("Dead letters of a webhook", 4000, kill_deliveries, lambda trial: handle_dead(trial, "webhook")),
     Incident("The backlog of a webhook", 4000, store_backlog, drain_backlog),
-    Incident("Deferred events of a webhook", 4000, lambda trial: store_backlog(trial, max_backlog=1000), drain_backlog),
     Incident("The backlog of a mirror, with TRUNCATEs", 4000, refresh_mirror, catch_mirror_up),
     Incident("The backlog of a mirror, with reloaded tables", 4000, reload_tables, catch_mirror_up),
     Incident("Webhooks", 1000, create_webhooks, use_webhooks),

@@ -1,4 +1,4 @@
-"""What a webhook's backlog costs if the receiver is slower than the lane, which then stores each delivery."""
+"""What a webhook's backlog costs if the receiver is slower than the lane."""
 
 import json
 import time
@@ -33,7 +33,7 @@ def drain(pg: Postgres, write: str, events: int) -> tuple[float, float]:
     """Per event: bytes of WAL without those of its capture, and microseconds of the lane's CPU."""
     lane = wait_until(lambda: pg.value("SELECT max(pid) FROM outbox.stats() WHERE relay = 'outbox.webhooks'"))
     expected = pg.value(DELIVERED) + events
-    pg.execute("VACUUM outbox.webhook_delivery")
+    pg.execute("VACUUM outbox.webhook_delivery, outbox.webhook_deferred")
     with pg.connect(autocommit=False) as session:
         session.execute(write, (events,))
         cpu_before = time_on_cpu(lane)

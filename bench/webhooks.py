@@ -89,8 +89,7 @@ def steady_load(pg: Postgres, log: Path, numbers: Iterator[int]) -> list[float]:
 
 
 def tenants(pg: Postgres, url: str, log: Path) -> None:
-    # The small max_backlog lets the hanging endpoints reach their bound within the run.
-    pg.execute("SELECT count(outbox.create_webhook(i::text, %s || i, jsonb_build_object('workspace_id', i, 'max_backlog', 10)))"
+    pg.execute("SELECT count(outbox.create_webhook(i::text, %s || i, jsonb_build_object('workspace_id', i)))"
                " FROM generate_series(0, %s - 1) AS i", (url, ENDPOINTS))
     wait_until(lambda: not pg.execute("TABLE outbox.webhook_change LIMIT 1"))
     memory = PeakMemory(pg.value("SELECT pid FROM outbox.stats() WHERE relay = 'outbox.webhooks'"))

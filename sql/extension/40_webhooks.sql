@@ -67,16 +67,11 @@ CREATE OR REPLACE FUNCTION outbox.is_critical(options jsonb) RETURNS boolean
 $$;
 COMMENT ON FUNCTION outbox.is_critical IS 'Internal. Returns the option "critical" of a webhook, whose default is that it has no tenant.';
 
--- A tenant's endpoint must not be able to fill the disk, and neither must a dead one. A short failure or pause does not count, or
--- one lost request could cost all events beyond the retention before outbox.health() has warned.
-CREATE OR REPLACE FUNCTION outbox.holds_log(options jsonb, state text, since timestamptz) RETURNS boolean
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT state = 'holding'
-        OR outbox.is_critical(options)
-       AND (state = 'active' OR since > clock_timestamp() - least(current_setting('outbox_relay.retention')::interval, '5 minutes'))
-$$;
-COMMENT ON FUNCTION outbox.holds_log IS
-    'Internal. Whether the log keeps the deferred events of a row of outbox.webhooks beyond its retention.';
+CREATE OR REPLACE FUNCTION outbox.webhook_waits_for(state text, otherwise text) RETURNS text
+    LANGUAGE sql IMMUTABLE
+    RETURN CASE WHEN state IN ('paused', 'disabled') THEN 'a call of outbox.resume_destination(), because the webhook is ' || state
+                WHEN state = 'holding' THEN 'a decision about the tenant of the webhook' ELSE otherwise END;
+COMMENT ON FUNCTION outbox.webhook_waits_for IS 'Internal. What a pending event waits for at a webhook in this state, for traces.';
 
 CREATE OR REPLACE FUNCTION outbox.has_pending_since(webhook_id bigint, queued_by timestamptz) RETURNS boolean
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -85,17 +80,20 @@ CREATE OR REPLACE FUNCTION outbox.has_pending_since(webhook_id bigint, queued_by
 $$;
 COMMENT ON FUNCTION outbox.has_pending_since IS 'Internal. Whether a pending event of the webhook was queued or deferred before that time.';
 
--- If the log no longer has the event, an envelope still tells. The last match is its own, and not one in the payload.
-CREATE OR REPLACE FUNCTION outbox.tenant_of_delivery(event_id uuid, body text) RETURNS jsonb
+-- If the event no longer exists, an envelope still tells. The last match is its own, and not one in the payload.
+CREATE OR REPLACE FUNCTION outbox.tenant_of_delivery(event_number bigint, event_id uuid, body text) RETURNS jsonb
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-    number CONSTANT bigint := outbox.event_number(event_id);
+    number CONSTANT bigint := coalesce($1, outbox.event_number($2));
     value CONSTANT text := $pattern$(?:null|"(?:[^"\\]|\\.)*")$pattern$;
 BEGIN
     RETURN jsonb_strip_nulls(coalesce(
         (SELECT jsonb_build_object('workspace_id', workspace_id, 'project_id', project_id,
                                    'moved', nullif(headers ?| '{outbox-moved, outbox-moved-on}', false))
-           FROM outbox.event AS e WHERE id = number AND e.event_id = $1),
+           FROM (SELECT * FROM outbox.event_to_keep(number)
+                 UNION ALL
+                 SELECT e.* FROM outbox.overflow_chunk_of(number), unnest(events) AS e WHERE e.id = number) AS e
+          WHERE $1 IS NOT NULL OR e.event_id = $2 LIMIT 1),
         ('{' || substring(body FROM format('^[{]"version":"1[.]0","id":.*,("workspace_id":%1$s,"project_id":%1$s),"initiator_id":', value))
              || '}')::jsonb));
 END
@@ -118,9 +116,7 @@ BEGIN
     IF target IS NULL THEN
         RAISE undefined_object USING MESSAGE = format('webhook "%s" does not exist', name), HINT = 'outbox.webhooks lists the webhooks.';
     END IF;
-    -- Nobody has chosen the pause of a restore, so its end acknowledges no loss. The worker finds those of a dump only then.
-    INSERT INTO outbox.webhook_change (webhook_id, retry, keeps_loss)
-    SELECT target, retry, restored FROM outbox.destination_state WHERE kind = 'webhook' AND id = target;
+    INSERT INTO outbox.webhook_change (webhook_id, retry, keeps_loss) VALUES (target, retry, true);
     PERFORM outbox.wake_workers();
     RETURN target;
 END
@@ -204,8 +200,12 @@ BEGIN
         UPDATE outbox.webhook_delivery AS d
            SET dead = false, skipped = false, queued_at = now(), attempts = 0, first_failed_at = NULL, last_error = NULL, envelope = NULL,
                effect = CASE effect WHEN 'truncate' THEN 'partial truncate' ELSE effect END,
-               body = CASE WHEN w.options ? 'transform' THEN coalesce(envelope, body) ELSE body END,
-               awaits_transform = awaits_transform OR w.options ? 'transform' AND envelope IS NOT NULL
+               late = key_hash <> coalesce(event_number, id) AND effect IS DISTINCT FROM 'row',
+               -- Without a transform, the result of a former one stays, because it may have hidden something.
+               body = CASE WHEN w.options ? 'transform' THEN CASE WHEN event_number IS NULL THEN coalesce(envelope, body) END
+                           WHEN event_number IS NULL OR made_by IS NOT NULL THEN body END,
+               made_by = CASE WHEN NOT w.options ? 'transform' THEN made_by END,
+               awaits_transform = awaits_transform OR w.options ? 'transform' AND (envelope IS NOT NULL OR event_number IS NOT NULL)
           FROM outbox.webhook AS w
          WHERE w.webhook_id = $1 AND dead
            AND ($2 IS NULL AND d.webhook_id = $1 AND NOT skipped OR d.webhook_id + 0 = $1 AND $2 IN (message_id, d.event_id))

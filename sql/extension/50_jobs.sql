@@ -50,7 +50,6 @@ DECLARE
     first_deferred CONSTANT bigint := (SELECT min(lowest_id) FROM outbox.webhook_deferred AS d WHERE d.webhook_id = $1);
     events uuid[];
     pending uuid[];
-    deferred_ids bigint[];
 BEGIN
     WITH gone AS (DELETE FROM outbox.webhook_delivery AS d
                    WHERE (d.webhook_id = $1 AND dead OR d.webhook_id = $1 AND NOT dead) AND d.job_id = $2 AND NOT skipped
@@ -60,24 +59,17 @@ BEGIN
     -- The UUID of a replayed copy leads to its original, which may well have been delivered.
     PERFORM outbox.record_undelivered($1, 'discarded', CASE
         WHEN job.target IS NOT NULL THEN ARRAY(SELECT outbox.event_number(unnest(events)))
-        ELSE ARRAY(SELECT id FROM outbox.event
-                    WHERE id >= first_id AND headers ->> 'outbox-replay' = $2::text
+        ELSE ARRAY(SELECT DISTINCT id FROM outbox.events_for_webhooks(first_id)
+                    WHERE headers ->> 'outbox-replay' = $2::text
                       AND coalesce(headers ->> 'outbox-message-id', event_id::text) = ANY (events::text[])
                     ORDER BY id DESC LIMIT cardinality(events)) END);
 
-    deferred_ids := ARRAY(SELECT id FROM outbox.event
-                           WHERE id >= first_deferred AND id >= first_id
-                             AND $2::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay')
-                             AND id IN (SELECT unnest(ids) FROM outbox.webhook_deferred AS d WHERE d.webhook_id = $1));
-    IF deferred_ids <> '{}' THEN
-        DELETE FROM outbox.webhook_deferred AS d WHERE d.webhook_id = $1 AND ids <@ deferred_ids;
-        UPDATE outbox.webhook_deferred AS d
-           SET (ids, lowest_id) = (SELECT array_agg(id ORDER BY place), min(id) FROM unnest(ids) WITH ORDINALITY AS u (id, place)
-                                    WHERE id <> ALL (deferred_ids))
-         WHERE d.webhook_id = $1 AND ids && deferred_ids;
-        UPDATE outbox.webhook_state AS s SET deferred = greatest(deferred - cardinality(deferred_ids), 0) WHERE s.webhook_id = $1;
-        PERFORM outbox.record_undelivered($1, 'discarded', deferred_ids);
-    END IF;
+    PERFORM outbox.remove_deferred($1, ARRAY(
+                SELECT id FROM outbox.events_for_webhooks(greatest(first_id, first_deferred))
+                 WHERE $2::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay')
+                INTERSECT
+                SELECT unnest(ids) FROM outbox.webhook_deferred AS d WHERE d.webhook_id = $1), 'discarded')
+      WHERE first_deferred IS NOT NULL;
     RETURN QUERY SELECT unnest(pending);
 END
 $$;

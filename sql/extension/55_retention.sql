@@ -98,19 +98,6 @@ CREATE OR REPLACE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
                    FROM outbox.unsettled_in(s.slice) AS u
                    JOIN outbox.relay AS r USING (relay_id)
                   WHERE size <= coalesce(outbox.max_retained(r.options), size))
-        || ARRAY(SELECT format('webhook "%s"', w.name)
-                   FROM outbox.webhooks AS w
-                  WHERE w.deferred > 0
-                    AND (outbox.holds_log(w.options, w.state, w.since)
-                         -- These wait for the operator, and not for their receivers.
-                         OR w.webhook_id IN (SELECT webhook_id FROM outbox.webhook_state WHERE held_at IS NOT NULL)
-                         OR w.name IN (SELECT name FROM outbox.roles_needed() WHERE kind = 'webhook')
-                         -- All that has waited for a restore's pause reaches the webhook at once, and needs time to drain.
-                         OR w.webhook_id IN (SELECT id FROM outbox.restore_pause WHERE (ended_at < now() - interval '1 day') IS NOT TRUE))
-                    AND size <= coalesce(outbox.max_retained('{}'), size)
-                    AND EXISTS (SELECT FROM outbox.webhook_deferred AS d
-                                 WHERE d.webhook_id = w.webhook_id AND lowest_id <= (SELECT max(id) FROM outbox.event AS e WHERE e.slice = $1))
-                  ORDER BY 1 LIMIT 10)
       FROM outbox.slice AS s, outbox.log_size() AS size
      WHERE s.slice = $1
     $$;

@@ -53,28 +53,24 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
          WHERE dead AND d.message_id = $1 OR dead AND d.event_id = $1 OR NOT dead AND d.id >= coalesce($2, 0) AND $1 IN (d.message_id, d.event_id)
          ORDER BY webhook_id, dead DESC, d.id
     ), unsent AS (
-        -- A deferred event that has left the log is lost, even if the worker has not counted it yet.
         SELECT DISTINCT ON (webhook_id) *
-          FROM (SELECT webhook_id, CASE WHEN $2 IS NULL THEN 'dropped' ELSE 'parked' END, queued_at
-                  FROM outbox.webhook_deferred, coalesce($2, outbox.event_number($1)) AS number WHERE lowest_id <= number AND number = ANY (ids)
+          FROM (SELECT webhook_id, 'parked', queued_at
+                  FROM outbox.webhook_deferred, coalesce($2, outbox.event_number($1)) AS number
+                 WHERE number BETWEEN lowest_id AND highest_id AND number = ANY (ids)
                 UNION ALL
                 SELECT u.* FROM (SELECT $2 UNION SELECT outbox.event_number($1)) AS n (number), outbox.undelivered_at(number) AS u
                ) AS found (webhook_id, state, since)
          WHERE webhook_id NOT IN (SELECT webhook_id FROM unfinished)
     )
     SELECT w.name, u.state, u.since,
-           CASE WHEN u.state = 'parked' AND w.state = 'holding' THEN 'a decision about the tenant of the webhook'
-                WHEN u.state = 'parked' THEN concat('room in the backlog', ' of the webhook, which is ' || nullif(w.state, 'active')) END,
-           NULL::integer, NULL::timestamptz, NULL
+           CASE u.state WHEN 'parked' THEN outbox.webhook_waits_for(w.state, 'its turn') END,
+           CASE u.state WHEN 'parked' THEN 0 END, NULL::timestamptz, NULL
       FROM unsent AS u JOIN outbox.webhooks AS w USING (webhook_id)
     UNION ALL
     SELECT w.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, CASE WHEN d.dead THEN d.died_at ELSE d.queued_at END,
-           CASE WHEN d.dead THEN NULL
-                WHEN w.state IN ('paused', 'disabled') THEN format('a call of outbox.resume_destination(), because the webhook is %s', w.state)
-                WHEN w.state = 'holding' THEN 'a decision about the tenant of the webhook'
-                WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
-                WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
-                ELSE 'its turn' END,
+           CASE WHEN NOT d.dead THEN outbox.webhook_waits_for(w.state, CASE WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
+                                                                            WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
+                                                                            ELSE 'its turn' END) END,
            d.attempts,
            CASE WHEN d.next_attempt_at IS NOT NULL AND w.state IN ('active', 'failing') THEN greatest(d.next_attempt_at, w.backoff_until) END,
            coalesce(CASE WHEN d.dead THEN d.last_error END, (SELECT error FROM outbox.webhook_attempt AS a
@@ -150,7 +146,8 @@ BEGIN
     -- This statement has a later snapshot, so it sees the deliveries of an event that was found queued above.
     RETURN QUERY
     SELECT kind, name, state, since, CASE state WHEN 'dead' THEN undecided ELSE detail END, attempts, next_attempt_at, last_error
-      FROM (SELECT 'webhook' AS kind, * FROM outbox.trace_webhooks($1, CASE WHEN in_log THEN event_number END, queuing, queuing_detail)
+      FROM (SELECT 'webhook' AS kind, * FROM outbox.trace_webhooks($1, CASE WHEN in_log OR EXISTS (SELECT FROM outbox.overflow_chunk_of(event_number))
+                                                                             THEN event_number END, queuing, queuing_detail)
             UNION ALL
             SELECT 'inbox', i.name, coalesce(p.state, CASE WHEN s.discarded_at IS NULL THEN 'processed' ELSE 'discarded' END),
                    coalesce(p.failed_at, p.parked_at, s.discarded_at, s.seen_at),
@@ -264,10 +261,13 @@ BEGIN
     PERFORM outbox.warn_of_other_nodes();
     RETURN QUERY
     WITH found AS (
-        -- Parked events outlive the log.
+        -- Parked events outlive the log, and so do those that webhooks need.
         (SELECT id, event_id, event_type, created_at, false AS is_copy FROM outbox.event
           WHERE entity_type = $1 AND entity_id = $2 AND id >= first_id AND headers ? 'outbox-replay' IS NOT TRUE
           ORDER BY id DESC LIMIT max_events)
+        UNION
+        SELECT e.id, event_id, event_type, created_at, headers ? 'outbox-replay' IS TRUE FROM outbox.webhook_overflow, unnest(events) AS e
+         WHERE highest_id >= first_id AND entity_type = $1 AND entity_id = $2 AND e.id >= first_id
         UNION
         SELECT id, event_id, event_type, created_at, headers ? 'outbox-replay' IS TRUE FROM outbox.parked
          WHERE entity_type = $1 AND entity_id = $2 AND id >= first_id

@@ -18,10 +18,6 @@ BEGIN
         WHEN 'relay' THEN PERFORM outbox.pause_relay(name, reason);
         WHEN 'webhook' THEN
             UPDATE outbox.webhook AS w SET paused_at = clock_timestamp(), pause_reason = reason WHERE w.name = $2;
-            IF (SELECT deferred > 0 FROM outbox.webhooks AS w WHERE w.name = $2) THEN
-                RAISE WARNING 'webhook "%" has deferred events, which are dropped if the log''s retention ends during the pause', name
-                      USING HINT = 'Raise its max_backlog to store them.';
-            END IF;
         WHEN 'inbox' THEN
             UPDATE outbox.inbox AS i SET paused_at = clock_timestamp(), paused_by = session_user, pause_reason = reason WHERE i.name = $2;
         WHEN 'pull' THEN
@@ -43,6 +39,9 @@ BEGIN
     CASE kind
         WHEN 'relay' THEN PERFORM outbox.resume_relay(name);
         WHEN 'webhook' THEN
+            -- A call that resumes or retries anything is no sign that the caller knows of a loss.
+            INSERT INTO outbox.webhook_change (webhook_id, retry, keeps_loss)
+            SELECT webhook_id, true, false FROM outbox.webhooks AS w WHERE w.name = $2 AND state = 'active' AND dropped_at IS NOT NULL;
             -- The retry also enables a disabled webhook.
             PERFORM outbox.lock_webhook(name, retry => true), outbox.start_webhooks(), outbox.begin_resume(kind, name);
             UPDATE outbox.webhook AS w SET paused_at = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation)
@@ -125,19 +124,17 @@ BEGIN
             END LOOP;
         WHEN 'webhook' THEN
             -- Only the worker changes a pending delivery, so that no open transaction can stall it.
-            INSERT INTO outbox.webhook_change (webhook_id, retry, skip, reason)
-            SELECT destination, false, event, error FROM outbox.webhook_delivery AS d
-             WHERE webhook_id = destination AND NOT dead AND event IN (message_id, d.event_id) LIMIT 1;
-            is_skipped := FOUND;
-            IF NOT is_skipped AND EXISTS (SELECT FROM outbox.webhook_deferred
-                                           WHERE webhook_id = destination AND ids && (SELECT outbox.numbers_in_log(event))) THEN
-                IF (SELECT state FROM outbox.webhooks WHERE webhook_id = destination) = 'holding' THEN
-                    RAISE object_not_in_prerequisite_state USING MESSAGE = format('webhook "%s" needs a tenant first', name),
-                          HINT = 'Set its option "workspace_id" or "project_id", or "critical": true if it may see all tenants.';
-                END IF;
-                RAISE object_not_in_prerequisite_state USING MESSAGE = format('event %s still waits for room in the backlog of webhook "%s"', event, name),
-                      HINT = 'Skip the event that blocks the backlog, or raise max_backlog first.';
+            -- One statement looks in both places, because the worker moves events from one to the other.
+            SELECT has_row OR listed IS NOT NULL, listed INTO is_skipped, number
+              FROM (SELECT EXISTS (SELECT FROM outbox.webhook_delivery AS d
+                                    WHERE webhook_id = destination AND NOT dead AND event IN (message_id, d.event_id))) AS r (has_row),
+                   LATERAL (SELECT CASE WHEN NOT has_row THEN outbox.number_in_backlog(destination, event) END OFFSET 0) AS l (listed);
+            IF number IS NOT NULL AND (SELECT held_at IS NOT NULL FROM outbox.webhook_state WHERE webhook_id = destination) THEN
+                RAISE object_not_in_prerequisite_state USING MESSAGE = format('webhook "%s" needs a tenant first', name),
+                      HINT = 'Set its option "workspace_id" or "project_id", or "critical": true if it may see all tenants.';
             END IF;
+            INSERT INTO outbox.webhook_change (webhook_id, retry, skip, reason, skip_number)
+            SELECT destination, false, event, error, number WHERE is_skipped;
         WHEN 'inbox' THEN
             UPDATE outbox.inbox_parked AS p SET state = 'dead', skipped = true, failed_at = clock_timestamp(), next_attempt_at = NULL, last_error = error
              WHERE inbox_id = destination AND state = 'parked' AND $3 = coalesce(message_id, '#' || id::text);

@@ -238,16 +238,8 @@ COMMENT ON FUNCTION outbox.inbox_status IS 'Internal. The part of outbox.destina
 -- The rows name no error, because it is slow to look up the last errors of thousands of webhooks.
 CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SETOF outbox.status
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    -- The highest id that has used half of the log's retention, by time or by size, and the same for max_retained.
-    WITH older_half (of_retention, of_limit) AS MATERIALIZED (
-        SELECT greatest((extract(epoch FROM clock_timestamp() - current_setting('outbox_relay.retention')::interval / 2) * 1000000)::bigint,
-                        max(highest) FILTER (WHERE size_from_here > outbox.retention_size() / 2)),
-               max(highest) FILTER (WHERE size_from_here > outbox.max_retained('{}') / 2)
-          FROM (SELECT highest, sum(pg_total_relation_size(format('outbox.event_%s', s.slice))) OVER (ORDER BY s.until DESC NULLS FIRST)
-                  FROM outbox.slice AS s, LATERAL (SELECT max(id) FROM outbox.event AS e WHERE e.slice = s.slice) AS e (highest)
-                 WHERE highest IS NOT NULL) AS slices (highest, size_from_here)
-    ), webhooks AS MATERIALIZED (
-        SELECT webhook_id, name, options, state, since, w.backlog, w.dead, w.deferred, w.dropped_at, d.lowest_id, deletes_nothing, held_at,
+    WITH webhooks AS MATERIALIZED (
+        SELECT webhook_id, name, options, state, since, w.backlog, w.dead, w.dropped_at, deletes_nothing, held_at,
                outbox.is_critical(options) OR held_at IS NOT NULL AS critical, least(k.oldest, d.queued_at) AS oldest,
                least(k.oldest_untried, d.queued_at) AS oldest_untried,
                coalesce(least(s.failing_since, mostly_failing_since), '-infinity') AS failing_since,
@@ -260,7 +252,7 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
                                      WHERE webhook_id = w.webhook_id AND s.outage_since IS NULL ORDER BY finished_at DESC LIMIT 1)) AS stalled
           FROM outbox.webhooks AS w
           LEFT JOIN outbox.webhook_state AS s USING (webhook_id)
-          LEFT JOIN LATERAL (SELECT lowest_id, queued_at FROM outbox.webhook_deferred
+          LEFT JOIN LATERAL (SELECT queued_at FROM outbox.webhook_deferred
                               WHERE webhook_id = w.webhook_id AND w.deferred > 0 ORDER BY page LIMIT 1) AS d ON true,
                -- One or two rows may never have reached the receiver.
                LATERAL (SELECT s.delete_routes @? '$.* ? (@ > 2)') AS r (deletes_nothing),
@@ -290,9 +282,7 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
                   oldest < late_before AND held_at IS NULL AND NOT pg_is_in_recovery(),
                   state <> 'paused' AND (oldest_untried < late_before OR stalled AND failing_since < late_before), false
            UNION ALL
-           SELECT 'losing', 'webhook events soon lost', oldest,
-                  deferred > 0 AND lowest_id <= CASE WHEN critical AND state = 'active' OR held_at IS NOT NULL THEN (SELECT of_limit FROM older_half)
-                                                     ELSE (SELECT greatest(of_retention, of_limit) FROM older_half) END, true, false
+           SELECT 'losing', 'webhook events soon lost', oldest, webhook_id IN (SELECT * FROM outbox.webhooks_near_limit()), true, false
            UNION ALL
            SELECT 'working', 'webhook backlog high', NULL, backlog > outbox.half_max_backlog(options), false, false
            UNION ALL
@@ -325,7 +315,7 @@ CREATE OR REPLACE FUNCTION outbox.delivered_mark(pull_id integer, only_critical 
         SELECT webhook_id FROM outbox.webhook WHERE NOT only_critical OR outbox.is_critical(options)
     ), pending AS MATERIALIZED (
         SELECT least((SELECT min(id) FROM lanes), (SELECT min(id) FROM outbox.parked WHERE state = 'parked'),
-                     (SELECT min(id) FROM outbox.webhook_delivery WHERE NOT dead AND webhook_id IN (TABLE webhooks) IS TRUE),
+                     (SELECT min(coalesce(event_number, id)) FROM outbox.webhook_delivery WHERE NOT dead AND webhook_id IN (TABLE webhooks) IS TRUE),
                      (SELECT min(lowest_id) FROM outbox.webhook_deferred WHERE webhook_id IN (TABLE webhooks) IS TRUE)) AS id,
                (SELECT min(xid) FROM lanes) AS xid
     )

@@ -38,9 +38,14 @@ CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.probl
        AND EXISTS (SELECT FROM outbox.slice AS s CROSS JOIN LATERAL outbox.unsettled_in(s.slice) AS u
                     WHERE s.until IS NOT NULL AND u.relay_id = r.relay_id)
     UNION ALL
-    SELECT 'failing', 'disk full', NULL, NULL, format('%s are free on the disk of the log, which has %s', pg_size_pretty(free), pg_size_pretty(outbox.log_size()))
-      FROM outbox.free_disk_space('outbox.event_0') AS free
-     WHERE free < 4 * 1024 * 1024
+    -- The events of webhooks leave the log, so the ring of slices does not show that they fill the disk.
+    SELECT 'failing', 'disk full', NULL, NULL,
+           concat(format('%s are free on the disk of the log, which has %s', pg_size_pretty(free), pg_size_pretty(outbox.log_size())),
+                  CASE WHEN added > free THEN format('. The backlogs of webhooks have grown by %s within a day', pg_size_pretty(added)) END,
+                  '; ' || outbox.largest_overflow())
+      FROM outbox.free_disk_space('outbox.event_0') AS free,
+           (SELECT sum(pg_column_size(events)) FROM outbox.webhook_overflow WHERE stored_at > now() - interval '1 day') AS day (added)
+     WHERE free < greatest(4 * 1024 * 1024, added)
 $$;
 COMMENT ON FUNCTION outbox.database_problems IS 'Internal. The part of outbox.problems() that concerns capture and retention.';
 
@@ -98,7 +103,9 @@ CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS S
                      FROM outbox.webhook AS w JOIN outbox.webhook_state USING (webhook_id), jsonb_each(delete_routes)
                     WHERE w.name = worst.name AND problem = 'webhook deletes nothing' ORDER BY value DESC LIMIT 1),
                   (SELECT ': ' || last_error FROM outbox.webhooks AS w
-                    WHERE w.name = worst.name AND (last_error_at >= oldest_pending OR problem = 'webhook failures')))
+                    WHERE w.name = worst.name AND (last_error_at >= oldest_pending OR problem = 'webhook failures')),
+                  CASE WHEN problem IN ('webhook behind', 'webhook backlog high', 'webhook events soon lost')
+                       THEN '; ' || outbox.largest_overflow() END)
       FROM (SELECT DISTINCT ON (problem) severity, problem, name, oldest_pending, detail, count(*) OVER (PARTITION BY problem) AS webhooks
               FROM outbox.destination_status(max_delay, 'webhook') WITH ORDINALITY
              WHERE severity <> 'ok' ORDER BY problem, ordinality) AS worst

@@ -7,6 +7,7 @@
 #include "retention/archiver.hpp"
 #include "retention/dead_events.hpp"
 #include "retention/history.hpp"
+#include "retention/webhook_overflow.hpp"
 #include "worker/disk_reserve.hpp"
 #include "worker/notes.hpp"
 #include "worker/server_log.hpp"
@@ -30,6 +31,10 @@ constexpr int page = 10'000; // rows
 // Without this note, outbox.emitted may hold IDs of truncated events. So a new keeper also finishes what a restart of
 // the server has interrupted.
 constexpr const char *emitted_is_clean = "outbox.emitted is clean";
+
+// A sweep reads an index entry for each stored delivery.
+constexpr const char *overflow_is_tended = "outbox.webhook_overflow is tended";
+constexpr int looks_per_sweep = 6;
 
 // Often enough for a slice's share of the retention, however short that is.
 std::chrono::milliseconds interval()
@@ -68,16 +73,6 @@ void tell_of(const Loss &loss)
                 errdetail("The oldest events were discarded because the log exceeded max_retained."),
                 errhint("Raise or disable max_retained to prevent further loss."));
     });
-}
-
-// Their worker counts the deferred events that they have lost when it reloads them.
-void tell_webhooks_of_truncation()
-{
-    pg::query(R"sql(
-        WITH told AS (INSERT INTO outbox.webhook_change (webhook_id, retry)
-                      SELECT DISTINCT webhook_id, false FROM outbox.webhook_deferred
-                       WHERE lowest_id <= (SELECT max(highest_id) FROM outbox.slice) RETURNING 1)
-        SELECT outbox.wake_workers() FROM told LIMIT 1)sql");
 }
 
 // A record outlives its events until the log has no event from before it was made. A dropped event can thus be traced
@@ -158,6 +153,10 @@ void Housekeeping::keep()
     step(&discard_dead);
     step(&discard_dead_deliveries);
     step(&forget_vacated_names);
+    if (worker::notes::add(overflow_is_tended, looks_per_sweep * interval(), interval().count())) {
+        step(&retention::tend_overflow);
+        step(&retention::shrink_webhook_tables);
+    }
     retention::record_history_if_due();
     if (obstacle)
         std::rethrow_exception(obstacle);
@@ -210,7 +209,7 @@ void Housekeeping::truncate(int slice)
         if (look && look->unsettled != "{}")
             losses = losses_in(slice); // before it is locked, for to count takes a while
     });
-    if (!look)
+    if (!look || !retention::copy_to_overflow(slice))
         return;
     bool truncated = false;
     in_transaction("truncating a slice", [&] {
@@ -222,7 +221,6 @@ void Housekeeping::truncate(int slice)
                       " WHERE relay_id = $1::integer",
                       {loss.relay_id, loss.events});
         log::truncate_slice(slice);
-        tell_webhooks_of_truncation();
     });
     if (!truncated)
         return;
@@ -248,7 +246,8 @@ void Housekeeping::archive()
         start_archiver(setting);
 }
 
-// The ids that callers of outbox.emit() chose are known as long as their events, in the log or parked.
+// The ids that callers of outbox.emit() chose are known as long as their events, in the log, parked or kept for a
+// webhook.
 void Housekeeping::forget_emitted()
 {
     const auto until = Clock::now() + 1s; // the keeper has other work
@@ -259,7 +258,8 @@ void Housekeeping::forget_emitted()
                 pg::query("WITH gone AS (DELETE FROM outbox.emitted WHERE ctid = ANY (ARRAY("
                           "  SELECT ctid FROM outbox.emitted"
                           "   WHERE id < coalesce((SELECT min(id) FROM outbox.event), 9223372036854775807)"
-                          "     AND NOT EXISTS (SELECT FROM outbox.parked AS p WHERE p.id = emitted.id) LIMIT " +
+                          "     AND NOT EXISTS (SELECT FROM outbox.parked AS p WHERE p.id = emitted.id)"
+                          "     AND NOT EXISTS (SELECT FROM outbox.overflow_chunk_of(emitted.id)) LIMIT " +
                           std::to_string(page) + ")) RETURNING 1) SELECT count(*) FROM gone");
             deleted = std::stoi(rows.front().front().value());
         });

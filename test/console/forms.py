@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from harness import handlers
-from harness.receiver import create_webhook, wait_webhook
+from harness.receiver import create_webhook, lose_events, wait_webhook
 from harness.waiting import wait_until
 from outbox_relay.console import Settings, create_app, sessions
 
@@ -62,12 +62,8 @@ def dead_letter(pg, receiver):
 
 def loss(pg, receiver):
     receiver.answer = lambda request: 400
-    pg.execute("""SELECT outbox.alter_webhook('a', '{"max_backlog": 1}')""")
-    dropped = pg.value("SELECT dropped FROM outbox.webhooks")
-    while pg.value("SELECT dropped FROM outbox.webhooks") == dropped:
-        failed = pg.value("SELECT failed FROM outbox.webhooks")
-        handlers.emit(pg, 1)
-        wait_webhook(pg, "a", f"failed > {failed} AND dead = 1 AND backlog = 0")
+    lose_events(pg, "a")
+    wait_webhook(pg, "a", "state = 'active'")
 
 
 def discarded(pg, _):

@@ -7,7 +7,7 @@ from selenium.webdriver import ActionChains, Keys
 from harness import handlers
 from harness.browser import MARKUP
 from harness.console import A_DAY
-from harness.receiver import create_webhook, wait_webhook
+from harness.receiver import create_webhook, lose_events, wait_webhook
 from harness.waiting import wait_until
 
 ISSUES = "CREATE TABLE issues (id int PRIMARY KEY, workspace_id text, name text, labels int[]); SELECT outbox.track('issues')"
@@ -87,13 +87,9 @@ def test_a_relay_is_paused_and_resumed_and_its_failing_event_skipped(pg, visitor
 def test_lost_events_come_first_and_are_never_green(pg, receiver, visitor, password):
     receiver.answer = lambda request: 400 if request.path == "/lossy" and request.json["event_type"] == "t" else 200
     create_webhook(pg, receiver, "healthy")
-    create_webhook(pg, receiver, "lossy", max_backlog=1, retry_schedule=[1])
-    for _ in range(2):
-        handlers.emit(pg, 1)
-        wait_webhook(pg, "lossy", "dead = 1 AND backlog = 0")
-    wait_webhook(pg, "lossy", "dropped = 1")
-    pg.execute("SELECT outbox.discard_dead('webhook', 'lossy', older_than => '0')")
-    wait_webhook(pg, "lossy", "dead = 0")       # the worker updates that count
+    create_webhook(pg, receiver, "lossy")
+    lose_events(pg, "lossy")
+    receiver.wait(1, "/healthy")
     assert pg.execute("SELECT severity, problem FROM outbox.problems()") == [("failing", "webhook overflow")]
     visitor.log_in("oncall", password, "/destinations")
     assert visitor.words("tbody tr:first-child").startswith("webhook lossy")

@@ -72,11 +72,15 @@ def test_a_mirror_replaces_a_failed_event_and_orders_a_truncate(brokerless, rece
 
 
 @pytest.mark.long
-def test_a_webhook_catches_up_with_its_deferred_events(brokerless, receiver):
-    create_webhook(brokerless, receiver, "w", max_backlog=2)
+def test_a_webhook_catches_up_from_the_overflow_and_the_log(brokerless, receiver):
+    create_webhook(brokerless, receiver, "w")
     brokerless.execute("SELECT outbox.pause_destination('webhook', 'w')")
-    handlers.emit(brokerless, keys=2, per_key=2)
-    wait_webhook(brokerless, "w", "deferred = 2")
+    handlers.emit(brokerless, keys=2)
+    brokerless.set(outbox_relay__retention="1s")
+    wait_until(lambda: brokerless.value("SELECT count(*) FROM outbox.event") == 0)
+    brokerless.set(outbox_relay__retention="1d")
+    handlers.emit(brokerless, keys=2, first=2)
+    wait_webhook(brokerless, "w", "deferred = 4")
     resume_with_discarded_caches(brokerless, "webhook", "w")
     assert first_arrivals(receiver.wait(4, timeout=300)) == in_order(2, 2)
 

@@ -11,7 +11,7 @@ from harness import handlers, jobs, processes, replicas, senders, sources
 from harness.certificates import Authority
 from harness.consumer import read_queue
 from harness.pages import DOCS, blocks, problem_sections, run_sql, section
-from harness.receiver import alter_webhook, create_webhook, wait_webhook
+from harness.receiver import alter_webhook, create_webhook, lose_events, wait_webhook
 from harness.waiting import wait_until
 
 
@@ -268,10 +268,11 @@ def webhook_gone(stage):
 
 @contextmanager
 def webhook_loses_events(stage):
-    with webhook_gone(stage):
-        wait_webhook(stage.pg, "a", "deferred = 1")
-        stage.pg.set(outbox_relay__retention="1s")
-        yield
+    create_webhook(stage.pg, stage.receiver, "a", event_types="t")
+    stage.pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
+    lose_events(stage.pg, "a")
+    stage.pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
+    yield
 
 
 @contextmanager
@@ -299,10 +300,9 @@ def role_needed(stage):
 
 @contextmanager
 def webhook_far_behind(stage):
-    create_webhook(stage.pg, stage.receiver, "a", max_backlog=1, event_types="t")
+    create_webhook(stage.pg, stage.receiver, "a", max_retained=1, event_types="t")
     stage.pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
-    handlers.emit(stage.pg, 2)
-    stage.pg.set(outbox_relay__retention="6s")
+    handlers.emit(stage.pg, 4000)
     yield
 
 

@@ -6,6 +6,7 @@ conformance.py checks what a relay delivers with each protocol. The reports belo
 import pytest
 
 from harness import sources
+from harness.receiver import lose_events
 from harness.subjects import WITH_CONSUMER, Webhook
 from harness.waiting import wait_until
 
@@ -69,19 +70,16 @@ def test_delivered_filtered_failing_waiting_dead_and_discarded(stage, receiver, 
 def test_deferred_and_dropped_at_a_webhook(stage, receiver):
     subject = Webhook(stage, receiver)
     subject.fail()
-    subject.give_up_early()
-    events = []
-    for number in range(1, 4):      # the third finds max_backlog dead letters
-        events.append(subject.emit(number))
-        agree(subject, dict(zip(events, ["dead", "dead", "dropped"])), [], dead=min(number, 2))
+    events = lose_events(subject.pg, "a")
+    agree(subject, {events[0]: "dropped"}, [])
     assert "webhook overflow" in problems(subject)
     assert subject.metric("outbox_lane_discarded_total", relay="outbox.webhooks") == 1
 
     subject.call("pause_destination")
-    agree(subject, {subject.emit(number): "parked" for number in range(4, 8)}, [], pending=4, dead=2)
+    agree(subject, {subject.emit(number): "parked" for number in range(4, 8)}, [], pending=4)
     subject.repair()
     subject.call("resume_destination")
-    agree(subject, {events[-1]: "dropped"}, [4, 5, 6, 7], dead=2)
+    agree(subject, {events[-1]: "dropped"}, [4, 5, 6, 7])
 
 
 @pytest.mark.server(bound=False)

@@ -121,6 +121,17 @@ def wait_webhook(pg, name, condition, timeout=60):
                f"webhook {name} has {condition}")
 
 
+def lose_events(pg, name, events=1):
+    """Writes events for a webhook that does not accept them. It then drops all that it has, as the keeper asks at max_retained."""
+    dropped, backlog = pg.execute("SELECT dropped, backlog + dead FROM outbox.webhooks WHERE name = %s", (name,))[0]
+    ids = [pg.value("SELECT outbox.emit('t', '{\"n\": 0}', 'thing', 'lost')::text") for _ in range(events)]
+    wait_webhook(pg, name, f"backlog + dead = {backlog + events}")
+    pg.execute("INSERT INTO outbox.webhook_change (webhook_id, retry, drop_through) SELECT webhook_id, false,"
+               " (SELECT max(id) FROM outbox.event) FROM outbox.webhook WHERE name = %s RETURNING outbox.wake_workers()", (name,))
+    wait_webhook(pg, name, f"dropped = {dropped + backlog + events}")
+    return ids
+
+
 def first_arrivals(requests):
     """For the events of handlers.emit(): by key, their numbers in order of arrival, without duplicates."""
     numbers = {}

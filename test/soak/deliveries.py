@@ -38,8 +38,7 @@ FUNCTIONS = [
            AS 'SELECT body FROM stored'""",
 ]
 # A transform may have to wait for VACUUM FULL. If one fails, a quick retry keeps that fault from also stalling the run.
-# The small backlog makes the webhooks defer events.
-WEBHOOK = {"critical": True, "transform_timeout": 5000, "max_backlog": 20, "retry_schedule": [1] * 100}
+WEBHOOK = {"critical": True, "transform_timeout": 5000, "retry_schedule": [1] * 100}
 TOKEN = b'{"access_token": "token", "expires_in": 5}'
 
 TAKE_HANDLED = "WITH taken AS (DELETE FROM handled RETURNING *) SELECT role, seen, event FROM taken ORDER BY place"

@@ -48,7 +48,6 @@ class Pauses:
     """Pauses one destination of each kind at a time, in turn. Their copies show whether that loses or reorders anything."""
 
     NAMES = {"relay": (streams.RELAY, "default", "handler", "consumer"), "inbox": ("inbox",), "pull": (PULL,)}
-    # A webhook's deferred events are dropped if its pause outlasts the log's retention, so nothing else happens during that pause.
     WEBHOOK_SECONDS = 2
 
     def __init__(self, session, findings, stop_workers):

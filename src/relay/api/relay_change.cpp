@@ -374,8 +374,9 @@ void resume_relay(const std::string &name)
 {
     const int relay_id = lock_relay(name);
     const std::string log_id = own_the_log();
-    // Nobody has chosen the pause of a restore, so its end acknowledges no loss.
-    const bool clears_loss = !is_paused_by_restore(relay_id);
+    // A call that ends a pause is no sign that the caller knows of a loss.
+    const std::optional<Relay> before = load_relay(relay_id);
+    const bool clears_loss = before && before->at_home && !before->pause;
     if (name != webhook_relay)
         log::as_owner([&] { pg::query("SELECT outbox.begin_resume('relay', $1)", {name}); });
     pg::query("UPDATE outbox.relay SET resumed_at = clock_timestamp(), resumed_by = session_user,"

@@ -17,9 +17,8 @@ std::string nearby_common_limit()
            AND EXISTS (SELECT FROM outbox.database_problems() WHERE problem = 'log full')
          LIMIT 1)sql");
     static pg::Query<std::string> select_for_webhooks(R"sql(
-        SELECT 'the log is near max_retained, and a critical webhook has deferred events'
-         WHERE outbox.log_size() > outbox.max_retained('{}') / 2
-           AND EXISTS (SELECT FROM outbox.webhooks WHERE deferred > 0 AND outbox.holds_log(options, state, since)))sql");
+        SELECT 'a critical webhook is near max_retained' FROM outbox.webhooks_near_limit() JOIN outbox.webhooks USING (webhook_id)
+         WHERE state = 'holding' OR outbox.is_critical(options) AND (state = 'active' OR since > now() - interval '5 minutes') LIMIT 1)sql");
     auto limits = select();
     if (limits.empty())
         limits = select_for_webhooks();

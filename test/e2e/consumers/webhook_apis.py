@@ -64,7 +64,7 @@ def test_a_pattern_for_a_verb_wins_over_one_for_a_table_and_a_misspelled_one_get
     assert notices == ['no rule makes events that match "documents.delete"']
 
 
-def test_no_request_is_sent_with_a_field_that_was_not_kept_and_no_delete_with_an_empty_one(pg, receiver):
+def test_a_waiting_event_has_every_field_of_a_new_path_and_no_delete_is_sent_with_an_empty_one(pg, receiver):
     changes = {"type": ({}, "PUT /{event_type}"), "id": ({}, "PUT /x?id={entity_id}"),
                "header": ({"requests": {"t": "PUT /x"}}, "PUT /x?tenant={headers.tenant}"),
                "key": ({"requests": {"t": "PUT /x"}}, "PUT /{ordering_key}"),
@@ -75,14 +75,14 @@ def test_no_request_is_sent_with_a_field_that_was_not_kept_and_no_delete_with_an
         create_webhook(pg, receiver, name, **options)
     pg.execute("SELECT outbox.pause_destination('webhook', name) FROM outbox.webhooks")
     emit_one(pg, "t", "7", tenant="acme")
-    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_delivery") == len(changes))
+    wait_until(lambda: pg.value("SELECT sum(backlog) FROM outbox.webhooks") == len(changes))
     for name, (_, request) in changes.items():
         alter_webhook(pg, name, requests={"t": request})
     pg.execute("SELECT outbox.resume_destination('webhook', name) FROM outbox.webhooks")
     wait_until(lambda: pg.value("SELECT sum(backlog) = 0 FROM outbox.webhooks"))
-    assert sorted(request.path for request in receiver.requests) == ["/kept/one%20key", "/optional/x?of=", "/type/t"]
-    assert pg.execute("SELECT name, error ~ 'not kept' FROM outbox.dead_letters ORDER BY 1") == [
-        ("delete", False), ("header", True), ("id", True), ("key", True)]
+    assert sorted(request.path for request in receiver.requests) == [
+        "/header/x?tenant=acme", "/id/x?id=7", "/kept/one%20key", "/key/one%20key", "/optional/x?of=", "/type/t"]
+    assert pg.execute("SELECT name, error ~ 'empty' FROM outbox.dead_letters") == [("delete", True)]
 
 
 def test_an_event_without_a_valid_path_is_dead_and_can_be_resent_after_a_correction(pg, receiver):
@@ -197,7 +197,7 @@ def test_an_event_can_be_skipped_while_its_batch_is_in_flight(pg, receiver):
     create_webhook(pg, receiver, "w", body="batch", timeout="1 min")
     emit(pg, 1, 3)
     second = wait_until(lambda: receiver.requests)[0].json[1]["event_id"]
-    wait_until(lambda: pg.value("SELECT count(*) = 3 FROM outbox.webhook_delivery"))
+    wait_webhook(pg, "w", "backlog = 3")
     pg.execute("SELECT outbox.skip_event('webhook', 'w', %s)", (second,))
     wait_webhook(pg, "w", "(delivered, dead, backlog) = (2, 1, 0)")
 

@@ -240,15 +240,13 @@ def test_health_reports_a_late_backlog(pg, receiver, options, severity):
     assert problems(pg, "0") == {"webhook behind": "degraded"}
 
 
-def test_health_and_trace_report_a_backlog_before_and_when_it_is_full(pg, receiver):
+def test_health_and_trace_report_a_high_backlog(pg, receiver):
     create_webhook(pg, receiver, "a", max_backlog="1e1")
     pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     emit(pg, 6)
     wait_until(lambda: problems(pg) == {"webhook backlog high": "degraded"}, 10)
-    emit(pg, 5)
-    wait_webhook(pg, "a", "deferred = 1")
     last = pg.value("SELECT event_id FROM outbox.event ORDER BY id DESC LIMIT 1")
-    assert "room in the backlog" in pg.value("SELECT detail FROM outbox.trace(%s)", (last,))
+    assert "because the webhook is paused" in pg.value("SELECT detail FROM outbox.trace(%s)", (last,))
 
 
 def test_health_reports_a_failed_job_until_it_is_repeated_or_cancelled(pg, receiver):

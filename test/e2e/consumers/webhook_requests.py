@@ -89,13 +89,13 @@ def test_templates_keep_event_text_inside_its_header_also_after_a_restart(pg, re
             "custom": "1%0A%0A2", "empty": None, "long": None, "injected": None}
 
 
-def test_a_queued_header_gives_way_to_the_option_that_sets_it_now(pg, receiver):
+def test_a_waiting_event_gets_the_headers_of_the_current_options(pg, receiver):
     create_webhook(pg, receiver, "a", header_templates={"A": "{event_type}", "B": "{event_type}"})
     pg.execute("SELECT outbox.pause_destination('webhook', 'a'), outbox.emit('t', '{}')")
     wait_webhook(pg, "a", "backlog = 1")
     alter_webhook(pg, "a", header_templates={"B": "changed"}, headers={"A": "literal"})
     pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
-    assert [receiver.wait(1)[0].headers[name] for name in "ab"] == ["literal", "t"]
+    assert [receiver.wait(1)[0].headers[name] for name in "ab"] == ["literal", "changed"]
 
 
 def test_the_request_log_is_bounded_and_has_no_credentials(pg, receiver):

@@ -112,17 +112,17 @@ def test_one_invalid_event_does_not_disable_a_quiet_endpoint(pg, receiver):
     wait_webhook(pg, "a", "(state, delivered, dead) = ('active', 1, 1)")
 
 
-def test_a_hanging_endpoint_holds_back_neither_others_nor_the_log_and_its_backlog_is_bounded(pg, receiver):
+def test_a_hanging_endpoint_holds_back_neither_others_nor_the_log(pg, receiver):
     receiver.answer = lambda request: hang if request.path == "/slow" else 200
-    create_webhook(pg, receiver, "slow", timeout=60_000, max_backlog=2500)
+    create_webhook(pg, receiver, "slow", timeout=60_000)
     create_webhook(pg, receiver, "fast")
     with pg.connect(autocommit=False) as open_transaction:
         open_transaction.execute("SELECT outbox.drop_webhook('slow')")
         emit(pg, 100, 30)
         assert first_arrivals(receiver.wait(3000)) == in_order(100, 30)
         pg.execute("CALL outbox.drain_destination('relay', 'outbox.webhooks')")
-        wait_webhook(pg, "slow", "(backlog, deferred, dropped, failed) = (3000, 500, 0, 0)")
-    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_delivery") == 0)
+        wait_webhook(pg, "slow", "(backlog, deferred, dropped, failed) = (3000, 3000, 0, 0)")
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_deferred") == 0)
 
 
 @pytest.mark.core

@@ -105,11 +105,11 @@ def test_an_event_that_no_webhook_got_does_not_look_delivered(pg, receiver):
     def trace(event_id):
         return ask(pg, "SELECT kind, state, detail FROM outbox.trace_event(%s) WHERE name IN ('a', 'outbox.webhooks')", event_id)
 
-    create_webhook(pg, receiver, "a", max_backlog=1)
+    create_webhook(pg, receiver, "a")
     pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
-    _, deferred = (pg.value("SELECT outbox.emit('t', '{}')") for _ in range(2))
+    deferred = pg.value("SELECT outbox.emit('t', '{}')")
     wait_webhook(pg, "a", "deferred = 1")
-    assert trace(deferred) == [("webhook", "parked", "room in the backlog of the webhook, which is paused")]
+    assert trace(deferred) == [("webhook", "parked", "a call of outbox.resume_destination(), because the webhook is paused")]
 
     pg.execute("SELECT outbox.pause_destination('relay', 'outbox.webhooks')")
     skipped = pg.value("SELECT outbox.emit('t', '{}')")

@@ -50,7 +50,7 @@ def test_a_call_that_would_subscribe_to_the_tenants_of_a_rule_is_refused(brokerl
 @pytest.mark.core
 def test_a_webhook_waits_at_the_first_event_with_a_tenant_and_loses_none(brokerless, receiver):
     pg = brokerless
-    create_webhook(pg, receiver, "customer", critical=False, max_backlog=2)
+    create_webhook(pg, receiver, "customer", critical=False)
     create_webhook(pg, receiver, "own")
     emit(pg, None, "1", "2", None, "1", "1", "2", "1")
     for name in "customer", "own":
@@ -59,12 +59,12 @@ def test_a_webhook_waits_at_the_first_event_with_a_tenant_and_loses_none(brokerl
     pg.set(outbox_relay__retention="1s")
     pg.restart()
     pg.execute("SELECT outbox.resume_destination('webhook', 'own')")
-    wait_until(lambda: pg.execute("""SELECT 1 FROM outbox.slices WHERE kept_by = ARRAY['webhook "customer"', 'webhook "own"']"""))
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event") == 0)
     assert pg.execute("SELECT * FROM outbox.apply_config(outbox.export_config())") == []
-    assert "tenant" in pg.value("SELECT t::text FROM outbox.event, outbox.trace_event(event_id) AS t"
+    assert "tenant" in pg.value("SELECT t::text FROM outbox.overflow, outbox.trace_event(event_id) AS t"
                                 " WHERE payload::text = '2' AND name = 'own'")
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="needs a tenant"):
-        pg.execute("SELECT outbox.skip_event('webhook', 'own', event_id::text) FROM outbox.event WHERE payload::text = '2'")
+        pg.execute("SELECT outbox.skip_event('webhook', 'own', event_id::text) FROM outbox.overflow WHERE payload::text = '2'")
     assert len(receiver.requests) == 2
 
     alter_webhook(pg, "customer", workspace_id=1)
@@ -111,14 +111,14 @@ def test_a_new_tenant_also_applies_to_stored_deliveries_and_dead_letters(brokerl
     pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
     emit(pg, "1", "2", "1", "2", None, "1")
     wait_webhook(pg, "a", "backlog = 6")
-    pg.execute("SELECT outbox.skip_event('webhook', 'a', event_id::text) FROM outbox.event WHERE payload::text = '2'")
-    wait_webhook(pg, "a", "dead = 1")
+    pg.execute("SELECT outbox.skip_event('webhook', 'a', event_id::text) FROM outbox.event WHERE payload::text IN ('2', '4')")
+    wait_webhook(pg, "a", "dead = 2")
     alter_webhook(pg, "a", critical=None)
     pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
     wait_page(pg)
-    # Only the log knows the tenant of this body, and it has lost the event.
-    pg.execute("""UPDATE outbox.webhook_delivery SET message_id = gen_random_uuid(), body = %s
-                   WHERE body::json ->> 'payload' = '3'""", (json.dumps({"payload": 3}),))
+    # As an earlier release has stored it. Only the log knows the tenant of this body, and it has lost the event.
+    pg.execute("""UPDATE outbox.webhook_delivery SET message_id = gen_random_uuid(), body = %s, event_number = NULL
+                   WHERE event_number = (SELECT id FROM outbox.event WHERE payload::text = '3')""", (json.dumps({"payload": 3}),))
     alter_webhook(pg, "a", workspace_id=1)
     assert received(pg, receiver, "a") == [1, 6]
     assert pg.execute("SELECT body, skipped FROM outbox.webhook_delivery") == [('{"payload": 3}', True)]

@@ -48,7 +48,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "webhook failures": "Fix the receiver. Then resume the webhook if it is disabled, and resend its dead letters.",
         "webhook behind": "Resume it, fix the receiver, or skip an event that blocks others. If it is slow, raise max_in_flight.",
         "webhook backlog high": "Resume it if it is paused, or fix the receiver. After a bulk write, this ends by itself.",
-        "webhook events soon lost": "Fix the receiver and resume now, or raise max_backlog. The log's retention will drop events.",
+        "webhook events soon lost": "Fix the receiver and resume now, or raise max_retained. Beyond it, events are dropped.",
         "webhooks restored": "Resume the webhooks if this database replaces the original. Drop them in a test copy.",
         "webhook deletes nothing": "Every DELETE of a route has got status 404. Check its path in the option requests.",
         "webhook overflow": "Events are lost. Fix the receiver, replay or backfill them, and then acknowledge the loss.",
@@ -76,7 +76,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "role needed": "Set the option role again, as the detail says. The events wait until then.",
         "no worker slot": "Raise max_worker_processes, and restart the server.",
         "certificate expires": "Have a new client certificate issued. Give it to the webhook, or replace the broker's files.",
-        "disk full": "Add disk space. A shorter outbox_relay.retention frees delivered events, but drops webhooks' deferred ones.",
+        "disk full": "Add disk space. A shorter outbox_relay.retention frees delivered events.",
         "log full": "Resolve the cause in the column kept_by of outbox.slices.",
         "archive fails": "Fix the error in outbox.stat_archive, or start the archive of a restored database. "
                          "The log grows meanwhile.",

@@ -25,7 +25,7 @@ PROBLEMS = """
            ) AS problems
      ORDER BY severity DESC, place, problem, name, lane"""
 
-# A loss is a problem until the destination is resumed. Its count of lost events stays.
+# A loss is a problem until a resume of the running destination acknowledges it. Its count of lost events stays.
 DESTINATIONS = """
     SELECT kind, name, state, detail, backlog, now() - oldest_pending AS waiting, dead, delivered, last_error, last_error_at,
            consumer, host, workspace_id, project_id, coalesce(lost, 0) AS lost, reports_loss, place,

@@ -1,0 +1,17 @@
+// What the keeper does for outbox.webhook_overflow, whose rules are in sql/extension/41_webhook_overflow.sql. C++
+// regime, outside a transaction. Throws pg::Error.
+#pragma once
+
+namespace outbox::retention {
+
+// Copies the events of the slice that webhooks need. Requires that the relay for webhooks has settled the slice, so
+// that no further need can appear. Returns false if the keeper was asked to stop first.
+bool copy_to_overflow(int slice);
+
+// Removes what no webhook needs any more, and asks the webhooks above max_retained to drop their oldest events.
+void tend_overflow();
+
+// Frees the indexes that a large backlog has left behind.
+void shrink_webhook_tables();
+
+} // namespace outbox::retention
