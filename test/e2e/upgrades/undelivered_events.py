@@ -5,7 +5,8 @@ import json
 import pytest
 
 from harness import releases
-from harness.receiver import wait_webhook
+from harness.handlers import emit
+from harness.receiver import create_webhook, wait_webhook
 from harness.subjects import SUBJECTS
 from harness.waiting import wait_until
 
@@ -75,3 +76,37 @@ def test_deferred_parked_skipped_and_dead_events_arrive(stage, receiver, release
     assert subject.call("resend", skipped) == 1
     wait_until(lambda: subject.row("backlog, dead") == (0, 0))
     assert subject.arrived() == [PARKED, *WAITING, DEAD, SKIPPED]
+
+
+@pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1/32")
+@pytest.mark.long
+def test_stored_transformed_and_deferred_deliveries_outlive_the_update_and_the_log(stage, receiver, note):
+    pg, current = stage.pg, stage.pg.bin
+    pg.execute("DROP EXTENSION outbox_relay")
+    pg.bin = releases.programs(releases.LATEST)
+    pg.restart().execute("""CREATE EXTENSION outbox_relay; SELECT outbox.force_drop_relay('default');
+                            CREATE FUNCTION halves(event jsonb) RETURNS SETOF jsonb LANGUAGE sql AS $$
+                                SELECT jsonb_build_object('payload', event -> 'payload', 'half', half, 'luck', random())
+                                  FROM generate_series(1, 2) AS half $$""")
+    receiver.answer = lambda request: 500
+    create_webhook(pg, receiver, "plain", max_backlog=10, event_types="t")
+    create_webhook(pg, receiver, "shaped", max_backlog=10, event_types="t", transform="halves")
+    emit(pg, 1, 30)
+    for name in "plain", "shaped":
+        wait_webhook(pg, name, "failed > 0 AND deferred >= 20")
+    before = pg.execute("""SELECT count(*) FILTER (WHERE NOT awaits_transform AND body ~ 'luck'), count(*),
+                                  (SELECT sum(deferred)::int FROM outbox.webhooks) FROM outbox.webhook_delivery""")[0]
+    refused = next(request for request in receiver.requests if request.path == "/shaped")
+
+    pg.bin = current
+    releases.update(pg.restart())
+    pg.set(outbox_relay__retention="1s")
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event") == 0)
+    receiver.answer = lambda request: 200
+    pg.execute("SELECT outbox.retry_now('webhook', name) FROM outbox.webhook")
+    assert [request.json["payload"]["n"] for request in receiver.wait(30, "/plain")] == list(range(1, 31))
+    shaped = receiver.wait(60, "/shaped")
+    assert [(request.json["payload"]["n"], request.json["half"]) for request in shaped] == [
+        (number, half) for number in range(1, 31) for half in (1, 2)]
+    assert (shaped[0].headers["webhook-id"], shaped[0].body) == (refused.headers["webhook-id"], refused.body)
+    note("{} transformed of {} stored deliveries, and {} deferred events; all 90 requests arrived in order".format(*before))
