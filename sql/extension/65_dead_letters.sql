@@ -179,6 +179,7 @@ DECLARE
     destination CONSTANT bigint := outbox.lock_destination(kind, name);
     only_event CONSTANT uuid := CASE WHEN kind IN ('relay', 'webhook') THEN outbox.event_uuid(event_id) END;
     letters bigint;
+    dead_blocks boolean;
 BEGIN
     IF kind = 'pull' THEN
         RAISE feature_not_supported USING MESSAGE = 'the dead letters of a pull cannot be resent', DETAIL = 'They are rows that make no valid event.',
@@ -191,8 +192,12 @@ BEGIN
     ELSIF kind = 'webhook' THEN
         letters := outbox.revive_deliveries(destination, only_event);
     ELSE
-        -- The worker schedules the oldest event of each key when it reloads.
-        UPDATE outbox.inbox_parked AS p SET state = 'parked', skipped = false, attempts = 0, next_attempt_at = NULL
+        SELECT lower(btrim(coalesce(options ->> 'on_dead', current_setting('outbox_relay.on_dead')))) = 'block' INTO dead_blocks
+          FROM outbox.inbox WHERE inbox_id = destination;
+        -- The worker schedules the oldest event of each key when it reloads. An event is late unless its key has waited for it.
+        UPDATE outbox.inbox_parked AS p
+           SET state = 'parked', skipped = false, attempts = 0, next_attempt_at = NULL,
+               event = CASE WHEN key_hash IS NOT NULL AND (skipped OR NOT dead_blocks) THEN event || '{"late": true}' ELSE event END
          WHERE p.inbox_id = destination AND p.state = 'dead' AND ($3 IS NULL AND NOT p.skipped OR $3 = coalesce(p.message_id, '#' || p.id::text));
         GET DIAGNOSTICS letters = ROW_COUNT;
     END IF;

@@ -97,8 +97,15 @@ pg_uuid_t uuid_of(std::string_view text)
     return uuid;
 }
 
+Datum headers_of(const log::EventView &event, bool is_late)
+{
+    const auto parse = [](const char *json) { return DirectFunctionCall1(jsonb_in, CStringGetDatum(json)); };
+    const Datum own = parse(in_database_encoding(event.headers.value_or("{}")));
+    return is_late ? DirectFunctionCall2(jsonb_concat, own, parse(R"({"outbox-late": true})")) : own;
+}
+
 // The column `slice` stays null, because a parked event has none.
-void store_event(ReturnSetInfo *result, const log::EventColumns &columns, const log::EventView &event)
+void store_event(ReturnSetInfo *result, const log::EventColumns &columns, const log::EventView &event, bool is_late)
 {
     using log::Column;
     const auto count = static_cast<std::size_t>(result->setDesc->natts);
@@ -128,8 +135,8 @@ void store_event(ReturnSetInfo *result, const log::EventColumns &columns, const 
     set(Column::xid, FullTransactionIdGetDatum(FullTransactionIdFromU64(event.xid)));
     const pg_uuid_t event_id = uuid_of(event.event_id);
     set(Column::event_id, UUIDPGetDatum(&event_id));
-    if (event.headers)
-        set(Column::headers, DirectFunctionCall1(jsonb_in, CStringGetDatum(in_database_encoding(*event.headers))));
+    if (event.headers || is_late)
+        set(Column::headers, headers_of(event, is_late));
     set(Column::created_at, TimestampTzGetDatum(event.created_at - log::to_unix_microseconds(0)));
     tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
 }
@@ -141,7 +148,7 @@ void store_batch(FunctionCallInfo fcinfo, const Batch &batch)
     for (const Delivery &delivery : batch.deliveries) {
         const log::EventView &stored = *delivery.event;
         const log::EventView event = relay::as_original(stored);
-        pg::call([&] { store_event(result, columns, event); });
+        pg::call([&] { store_event(result, columns, event, delivery.row.late); });
     }
 }
 

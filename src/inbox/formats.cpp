@@ -372,6 +372,8 @@ DecodedEvent Reading::event(std::size_t place) const
         draft.envelope.add("event_id", quoted(given_id));
     }
 
+    if (header("outbox-late") == "true")
+        draft.envelope.add("late", "true");
     if (options_.include_headers)
         draft.envelope.add("headers", !is_carried ? headers_json(message_) : carried.text() ? carried.json() : "{}");
     const Value sent_id = is_carried ? carried["outbox-message-id"].text() : header("outbox-message-id");

@@ -100,10 +100,12 @@ bool InboxStore::charge(std::int64_t row, KeyHash key_hash, const relay::Handler
 {
     static pg::Query<int> select(
         "SELECT attempts FROM outbox.inbox_parked WHERE inbox_id = $1 AND id = $2 AND state = 'parked'");
+    // An event that releases its key stays late, even if on_dead is "block" by the time of outbox.resend().
     static pg::Query<> update(R"sql(
         UPDATE outbox.inbox_parked
            SET attempts = $3, last_error = $4, failed_at = $5, next_attempt_at = $6,
-               state = CASE WHEN $6 IS NULL THEN 'dead' ELSE 'parked' END
+               state = CASE WHEN $6 IS NULL THEN 'dead' ELSE 'parked' END,
+               event = CASE WHEN $7 THEN event || '{"late": true}' ELSE event END
          WHERE inbox_id = $1 AND id = $2)sql");
     bool is_dead = true; // also if a user has just skipped or discarded it
     for (const auto &[attempts] : select({inbox_, row})) {
@@ -111,7 +113,7 @@ bool InboxStore::charge(std::int64_t row, KeyHash key_hash, const relay::Handler
         const AttemptLimit::Verdict verdict = limit_.after_failure(attempts, blame.fault, blame.has_extra_try);
         is_dead = failure.permanent || verdict.is_dead;
         update({inbox_, row, verdict.attempts, relay::in_database(failure.error), now,
-                is_dead ? pg::Time{} : now + verdict.delay});
+                is_dead ? pg::Time{} : now + verdict.delay, is_dead && key_hash && !dead_blocks_});
     }
     schedule_head(key_hash);
     return is_dead;

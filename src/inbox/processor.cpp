@@ -3,6 +3,7 @@
 #include "base/fnv1a.hpp"
 #include "pg/encoding.hpp"
 #include "pg/settings.hpp"
+#include "relay/message/envelope.hpp"
 #include "relay/store/parked_table.hpp"
 #include "worker/worker.hpp"
 
@@ -255,9 +256,12 @@ void InboxProcessor::retry_next()
         if (!due)
             return;
         if (due->item.kind == Kind::invalid) { // redriven: the options may fit now
-            const std::vector<InboxItem> items = decode(restored(due->item.raw), options_).items;
+            std::vector<InboxItem> items = decode(restored(due->item.raw), options_).items;
             if (items.front().failure)
                 return parked_changed(store_.charge(due->row, {}, *items.front().failure));
+            for (InboxItem &item : items)
+                if (item.key_hash) // it was unknown until now, so nothing has waited for this event
+                    relay::add_late_member(item.envelope);
             store(items, plan(items, false));
             store_.remove(*due);
             parked_changed();

@@ -1,5 +1,6 @@
 """What a relay guarantees with every protocol. A new protocol adds itself to DESTINATIONS."""
 
+import json
 import time
 from contextlib import closing
 
@@ -114,6 +115,19 @@ def test_an_oversized_message_is_dead_until_the_limit_is_raised(pg, destination,
     pg.set(outbox_relay__max_message_size="1MB")
     pg.execute("SELECT outbox.resend('relay', 'r')")
     assert judge() == 0
+
+
+def test_a_resent_dead_letter_says_that_it_is_late(pg, destination):
+    pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('x', size)), 'thing', '1') FROM unnest('{200000, 1}'::int[]) AS size")
+    pg.set(outbox_relay__max_message_size="100kB")
+    destination.attach(pg, start="beginning")
+    wait_relay(pg, "(confirmed, dead) = (1, 1)")
+    pg.set(outbox_relay__max_message_size="1MB")
+    pg.execute("SELECT outbox.resend('relay', 'r')")
+    wait_relay(pg, "confirmed = 2")
+    records = sorted(destination.read(destination.route), key=lambda record: len(record.body))
+    newer, resent = (json.loads(record.fields.get("outbox-headers", "null")) or record.fields for record in records)
+    assert "outbox-late" not in newer and resent["outbox-late"] in (True, "true")
 
 
 def test_a_wrong_password_is_reported_but_not_shown(pg, destination, judge):

@@ -1,5 +1,7 @@
 #include "relay/flow/ledger.hpp"
 
+#include "relay/message/envelope.hpp"
+
 namespace outbox::relay {
 
 using transport::Outcome;
@@ -43,8 +45,11 @@ void Ledger::add_retry(Claim claim)
 {
     claim.parked = true;
     claim.out_before |= parking_.was_refused(claim.id);
-    if (parking_.late(claim.id))
+    if (parking_.late(claim.id)) {
         mark_late(claim);
+        if (config_.options.kind == RelayKind::handler || claim.transform == Claim::Transform::pending)
+            add_late_member(claim.message.edit().body);
+    }
     claims_.add(std::move(claim));
 }
 

@@ -18,4 +18,10 @@ void append_envelope(std::string &json, const log::EventView &event);
 // events.
 void append_envelope_with_headers(std::string &json, const log::EventView &event);
 
+// A handler or transform gets no headers, so its envelope has this member in place of the header outbox-late.
+inline void add_late_member(std::string &envelope)
+{
+    envelope.insert(envelope.rfind('}'), R"(,"late":true)");
+}
+
 } // namespace outbox::relay
