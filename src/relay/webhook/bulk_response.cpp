@@ -97,8 +97,11 @@ std::string error_in(const std::string &member, bool must_have_it, const JsonVal
 std::vector<HttpResponse> read_bulk_response(const Options &options, std::span<const Position> deliveries,
                                              HttpResponse &response)
 {
+    // If no option names a member, the receiver may answer anything. But a bulk API reports its failures in this one.
+    if (!options.names_a_member() && response.excerpt.find(R"("errors")") == std::string::npos)
+        return {};
     const Delivery &first = *deliveries.front();
-    const bool carries_items = transport::has_body(first.route->method) &&
+    const bool needs_members = options.names_a_member() && transport::has_body(first.route->method) &&
                                (deliveries.size() > 1 || first.content->event_type != ping_type) &&
                                !first.has_effect(Effect::truncate);
     JsonValue body;
@@ -106,20 +109,22 @@ std::vector<HttpResponse> read_bulk_response(const Options &options, std::span<c
         body = read_json_response(response.excerpt);
     } catch (const JsonError &error) {
         // An object may report a failure in the part that could not be read.
-        if (carries_items || trimmed(response.excerpt).starts_with('{'))
+        if (needs_members || trimmed(response.excerpt).starts_with('{'))
             response.error = std::string("the response is not valid JSON: ") + error.what();
         return {};
     }
     if (!options.items_member.empty()) {
         std::vector<HttpResponse> items;
         for (const Item &item : items_in(body[options.items_member]))
-            if (carries_items || item.status / 100 > 2)
+            if (needs_members || item.status / 100 > 2)
                 items.push_back(response_of(item, first));
-        if (carries_items || !items.empty())
+        if (needs_members || !items.empty())
             return judge_items(std::move(items), options.items_member, deliveries.size(), response);
     }
     if (!options.error_member.empty())
-        response.error = error_in(options.error_member, carries_items, body);
+        response.error = error_in(options.error_member, needs_members, body);
+    else if (!options.names_a_member())
+        response.error = error_in("errors", false, body);
     return {};
 }
 

@@ -1,4 +1,4 @@
-// What a bulk API reports under status 200: the options error_member and items_member. Plain C++.
+// What a bulk API reports under status 200, in "errors" or in the members that the options name. Plain C++.
 #pragma once
 
 #include "relay/webhook/endpoint.hpp"

@@ -88,7 +88,7 @@ transport::HttpRequest make_request(const Endpoint &endpoint, std::span<const Po
                                    .timeout = std::chrono::milliseconds(config.options.timeout),
                                    .method = route.method,
                                    .needs_body = config.options.reads_responses()};
-    if (constexpr std::size_t room_per_item = 1024; !config.options.items_member.empty())
+    if (constexpr std::size_t room_per_item = 1024; request.needs_body)
         request.response_limit =
             std::min(transport::max_response + room_per_item * deliveries.size(), transport::max_bulk_response);
     if (config.credentials)

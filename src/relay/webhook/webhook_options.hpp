@@ -37,7 +37,8 @@ struct Options {
 
     bool has_transform() const { return !transform.function.empty(); }
     bool sends_batches() const { return body == relay::Body::batch; }
-    bool reads_responses() const { return !error_member.empty() || !items_member.empty(); }
+    bool names_a_member() const { return !error_member.empty() || !items_member.empty(); }
+    bool reads_responses() const { return sends_batches() || names_a_member(); }
     // How many deliveries the worker keeps in memory: enough to fill the concurrent requests. The limit bounds the
     // search for the next key without a request.
     int max_queue() const { return std::clamp(sends_batches() ? batch_events * max_in_flight : 0, 2000, 8000); }

@@ -45,6 +45,27 @@ def test_a_response_succeeds_only_if_its_error_member_is_readable_and_empty(brok
         create_webhook(pg, receiver, "path", error_member="$.errors")
 
 
+@pytest.mark.parametrize("body", ["ndjson", "batch"])
+def test_a_batch_fails_if_its_response_reports_errors_although_no_option_names_a_member(brokerless, receiver, body):
+    pg = brokerless
+    good = ["", "Ok.", "{}", '{"errors": false}', '{"errors": []}', '{"a": {"errors": true}}', '{"ok": 1}\n{"ok": 1}\n']
+    bad = ['{"errors": true}', '{"errors": ["no"]}', f'{{"took": "{"." * 1000}", "errors": true}}', '{"errors": true, "items": [']
+    receiver.answer = lambda request: (200, {}, (good + bad)[int(request.path[2:])].encode())
+    for number in range(len(good + bad)):
+        create_webhook(pg, receiver, f"w{number:02}", body=body, retry_schedule=[3600])
+    emit(pg, 1)
+    wait_until(lambda: pg.value("SELECT bool_and(delivered + failed > 0) FROM outbox.webhooks"))
+    assert pg.execute("SELECT delivered FROM outbox.webhooks ORDER BY name") == [(1,)] * len(good) + [(0,)] * len(bad)
+
+
+def test_the_response_to_a_batch_has_room_for_each_item(brokerless, receiver):
+    receiver.answer = lambda request: (200, {}, json.dumps({"errors": False, "items": ["." * 500] * 200}).encode())
+    create_webhook(brokerless, receiver, "w", body="ndjson", batch_events=200, linger="1 min")
+    emit(brokerless, 200)
+    wait_webhook(brokerless, "w", "delivered + failed > 0")
+    assert brokerless.execute("SELECT delivered, failed FROM outbox.webhooks") == [(200, 0)]
+
+
 @pytest.mark.core
 def test_a_batch_with_a_refused_item_is_split(brokerless, receiver):
     def answer(request):
