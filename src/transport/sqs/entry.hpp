@@ -79,6 +79,19 @@ inline std::string fifo_id(std::string_view text)
     return "hash-" + std::to_string(fnv1a(text));
 }
 
+// SQS silently drops a message whose ID it has seen in the last five minutes, so only a repetition may have the same. A
+// replay, a late resend or another relay's message has the same message_id, but differs in its body or its fields. The
+// epoch is left out, because the repetitions after a failover have a new one.
+inline std::string deduplication_id(const Message &message)
+{
+    std::uint64_t hash = fnv1a(message.body);
+    for_each_field(message, [&](std::string_view name, std::string_view value) {
+        if (name != "outbox-epoch")
+            hash = fnv1a(value, fnv1a(name, hash));
+    });
+    return fifo_id(message.message_id + "-" + std::to_string(hash));
+}
+
 // Throws Unfit.
 inline Entry make_entry(const Message &message, const std::string &id)
 try {
@@ -97,7 +110,7 @@ try {
         // An event without a key is not ordered, so it gets a group of its own.
         entry.group = fifo_id(message.key.value_or(message.message_id));
         json["MessageGroupId"] = entry.group;
-        json["MessageDeduplicationId"] = fifo_id(message.message_id);
+        json["MessageDeduplicationId"] = deduplication_id(message);
     }
     entry.json = json.dump();
     return entry;

@@ -57,7 +57,32 @@ def test_fields_become_at_most_ten_attributes(pg, sqs):
     assert record.fields == {"id": event_id, "type": "t", "content-type": "application/json", "correlation-id": "7",
                              "entity-type": "thing", "entity-id": "7"}
     assert others.items() >= {"h11": "11", "AWS.x": "", "a b": headers["a b"], "outbox-header-id": "mine", "kind": "thing"}.items()
-    assert sqs.batches()[0].json["Entries"][0]["MessageDeduplicationId"] == event_id
+    assert sqs.batches()[0].json["Entries"][0]["MessageDeduplicationId"].startswith(event_id)
+
+
+def test_a_fifo_queue_drops_a_repeated_request_but_no_replay_resend_or_other_relays_message(pg, sqs):
+    def lose_the_response(request):
+        sqs.forward(request)
+        return error(400, "RequestThrottled")
+
+    sqs.attach(pg, body="payload")
+    sqs.script = for_batches(lose_the_response)
+    event_id = pg.value("SELECT outbox.emit('t', '{}', 'thing', '1')::text")
+    wait_until(lambda: len(sqs.batches()) >= 2)
+    pg.execute("SELECT outbox.skip_event('relay', 'r', %s)", (event_id,))
+    sqs.script = lambda request: None
+    pg.execute("CALL outbox.drain_destination('relay', 'r')")
+    pg.execute("SELECT outbox.resend('relay', 'r', %s)", (event_id,))
+    wait_relay(pg, "(parked, dead) = (0, 0)")
+    jobs = [pg.value("""SELECT outbox.replay('r', '{"from": "beginning"}')::text""") for _ in range(2)]
+    pg.execute("SELECT outbox.create_relay('second', %s)",
+               (json.dumps({"server": "d", "routing_key": sqs.route, "start": "beginning"}),))
+    wait_until(lambda: pg.value("SELECT every(state = 'done') FROM outbox.jobs"))
+    for relay in "r", "second":
+        pg.execute("CALL outbox.drain_destination('relay', %s)", (relay,))
+    found = [(record.body == b"{}", headers.get("outbox-late", ""), headers.get("outbox-replay", ""))
+             for record in sqs.read(sqs.route) for headers in [json.loads(record.fields["outbox-headers"])]]
+    assert sorted(found) == [(False, "", ""), (True, "", ""), *((True, "", job) for job in jobs), (True, "true", "")]
 
 
 def test_every_key_has_a_valid_group_of_its_own(pg, sqs):
