@@ -29,7 +29,7 @@ def seconds(pg: Postgres, server: OpenSearch, statements: str, index: str) -> fl
 
 
 def run(pg: Postgres, rounds: int) -> None:
-    table, bulk, _ = examples("how-to/search-index.md")
+    table, bulk = examples("how-to/search-index.md")
     create, track = table.split(";", 1)
     pg.set(outbox_relay__webhook_allowed_networks="127.0.0.1", outbox_relay__amqp_url="")
     pg.execute(f"{create}; INSERT INTO issues SELECT i, 'issue ' || i FROM generate_series(1, {ROWS}) AS i; {track}")

@@ -45,7 +45,7 @@ def drain(pg: Postgres, write: str, events: int) -> tuple[float, float]:
 
 def bulk_recipe(url: str, is_released: bool) -> str:
     """The guide's statements. The release does not know the option that reads a status per item."""
-    table, bulk, _ = examples("how-to/search-index.md")
+    table, bulk = examples("how-to/search-index.md")
     bulk = bulk.replace("http://localhost:9200", url).replace("/issues/", f"/issues-{int(is_released)}/")
     return str("CREATE SEQUENCE issue;" + table + (bulk.replace('"items_member": "items",', "") if is_released else bulk))
 

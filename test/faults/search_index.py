@@ -7,13 +7,13 @@ from collections import Counter
 import pytest
 
 from harness import seeds
-from harness.http_servers import Meilisearch, OpenSearch
+from harness.http_servers import OpenSearch
 from harness.index_gateway import BulkIndex, forward
 from harness.pages import examples
 from harness.receiver import reset
 from harness.waiting import wait_until
 
-TABLE, FOR_OPENSEARCH, FOR_MEILISEARCH = examples("how-to/search-index.md")
+TABLE, FOR_OPENSEARCH = examples("how-to/search-index.md")
 LOAD = "INSERT INTO issues SELECT i, to_jsonb('loaded ' || i), 'hidden' FROM generate_series({id}, {id} + {rows}) AS i"
 REFUSED = """'{{"refused": 1}}'"""
 STATEMENTS = {
@@ -36,7 +36,7 @@ class Trial:
     def follow_guide(self, statements):
         self.pg.execute(TABLE.replace("name text", "name jsonb"))
         self.pg.execute(LOAD.format(id=1, rows=self.rows))
-        self.pg.execute(statements.replace(":7700", ":9200").replace("http://localhost:9200", self.receiver.url)
+        self.pg.execute(statements.replace("http://localhost:9200", self.receiver.url)
                         .replace('"transform"', '"retry_schedule": [1], "transform_timeout": 5000, "transform"'))
 
     def run(self, kind):
@@ -79,7 +79,7 @@ class Trial:
         self.pg.execute("""DELETE FROM issues WHERE name ? 'refused' AND mod(id, 2) = 0;
                            UPDATE issues SET name = '"corrected"' WHERE name ? 'refused'""")
         wait_until(lambda: self.run("resends") or self.settle() == 0, 120)
-        documents, = wait_until(lambda: (found := self.index.documents()) is not None and [found], 600)
+        documents = self.index.documents()
         assert sorted(documents, key=lambda each: each["id"]) == self.pg.value(
             "SELECT jsonb_agg(jsonb_build_object('id', id, 'name', name) ORDER BY id) FROM issues")
 
@@ -117,17 +117,11 @@ def test_a_stand_in_ends_equal_to_the_table(brokerless, receiver, note, rounds, 
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("kind, statements", [(OpenSearch, FOR_OPENSEARCH), (Meilisearch, FOR_MEILISEARCH)],
-                         ids=["opensearch", "meilisearch"])
-def test_a_real_index_ends_equal_to_the_table(brokerless, receiver, note, kind, statements):
-    def answer(request):
-        """Meilisearch itself refuses a document only after its 202, so here a gateway does."""
-        return 400 if kind is Meilisearch and b"refused" in request.body else forward(index, request)
-
-    with kind(brokerless.directory / "index") as index:
+def test_a_real_index_ends_equal_to_the_table(brokerless, receiver, note):
+    with OpenSearch(brokerless.directory / "index") as index:
         index.create()
-        trial = Trial(brokerless, receiver, index, answer, rows=2000)
-        trial.follow_guide(statements)
+        trial = Trial(brokerless, receiver, index, lambda request: forward(index, request), rows=2000)
+        trial.follow_guide(FOR_OPENSEARCH)
         trial.round(trial.restart_index)
         for _ in range(4):
             trial.round()

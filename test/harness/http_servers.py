@@ -1,4 +1,4 @@
-"""Real servers for webhooks to talk to: nginx, an OAuth2 server, Meilisearch and OpenSearch."""
+"""Real servers for webhooks to talk to: nginx, an OAuth2 server and OpenSearch."""
 
 import base64
 import json
@@ -97,24 +97,6 @@ class TokenServer(Server):
 
     def revoke(self, token, client):
         self._ask("revocation", token, client)
-
-
-class Meilisearch(Server):
-    def __init__(self, directory):
-        super().__init__(directory)
-        self.command = [virtualenvs.conda_programs("meilisearch", "1.5") / "meilisearch", "--no-analytics", "--log-level=WARN",
-                        f"--http-addr=127.0.0.1:{self.port}", f"--db-path={directory}/data", f"--dump-dir={directory}/dumps",
-                        "--max-indexing-threads=1", "--max-indexing-memory=500MB"]
-
-    def create(self):
-        self.call("/indexes", {"uid": "issues", "primaryKey": "id"})
-
-    def documents(self):
-        """Or None while it has work to do."""
-        if self.call("/tasks?statuses=enqueued,processing&limit=1")["results"]:
-            return None
-        assert [task["error"]["message"] for task in self.call("/tasks?statuses=failed")["results"]] == []
-        return self.call("/indexes/issues/documents?limit=1000000")["results"]
 
 
 class OpenSearch(Server):
