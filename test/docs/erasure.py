@@ -39,6 +39,10 @@ def psql_session(pg):
         yield run
 
 
+def without_resend(step):
+    return "\n".join(line for line in step.splitlines() if "outbox.resend" not in line)
+
+
 def tables_with(pg, text):
     tables = pg.execute("SELECT oid::regclass::text FROM pg_class"
                         " WHERE relnamespace = 'outbox'::regnamespace AND relkind IN ('r', 'v')")
@@ -55,7 +59,7 @@ def dead_letters(pg, count, event_types="%"):
 def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, receiver):
     pg = start_installed(outbox_relay__webhook_allowed_networks="127.0.0.1")
     select, find, delete, deliver, discard = examples("how-to/erasure.md")
-    _, list_undelivered = deliver.split(";", 1)
+    list_undelivered = without_resend(deliver)
     pg.execute(SCHEMA)
     receiver.answer = lambda request: (400, {}, CUT_OFF) if request.json["entity_type"] == "users" else 200
     create_webhook(pg, receiver, "crm", retry_schedule=[1], log_requests=True)
@@ -72,11 +76,11 @@ def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, r
         run(select)
         found = run(find)
         assert sorted(key for key, _ in found[:2]) == ["bye", "greet"]
-        assert sorted(event for event, _ in found[2:-9]) == [event for event, in pg.execute(
+        assert sorted(event for event, _ in found[2:-10]) == [event for event, in pg.execute(
             "SELECT event_id FROM outbox.dead_letters WHERE payload::text !~ 'bob@|his remark' ORDER BY 1")]
-        assert {place: int(count) for place, count in found[-9:]} == {
+        assert {place: int(count) for place, count in found[-10:]} == {
             "event": 2, "dead_letters": 3, "parked": 2, "inbox_parked": 0, "webhook_delivery": 1, "webhook_attempt": 3,
-            "destinations": 1, "scheduled": 1, "capture_failure": 0}
+            "destinations": 1, "scheduled": 1, "capture_failure": 0, "job": 0}
 
         receiver.answer = lambda request: 400 if request.json["entity_type"] == "comments" else 200
         run(delete)
@@ -91,7 +95,44 @@ def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, r
         wait_until(lambda: not run(list_undelivered), interval=0.3)
         run(discard)
         pg.set(outbox_relay__retention="1s")
-        wait_until(lambda: [count for _, count in run(find)] == ["0"] * 9, 60, interval=0.3)
+        wait_until(lambda: [count for _, count in run(find)] == ["0"] * 10, 60, interval=0.3)
     assert tables_with(pg, r"ann@ex|Ann Lee\M|her secret|her birthday|author_id\W+7\M") == []
     assert all("outbox.dead_letters" in tables_with(pg, text) for text in ("bob@example.org", "his remark"))
     assert pg.execute("SELECT key FROM outbox.scheduled") == [("other",)]
+
+
+def test_an_anonymizing_update_is_kept_and_waited_for_and_a_backfill_forgets_the_person(start_installed):
+    pg = start_installed()
+    select, find, delete, deliver, discard = examples("how-to/erasure.md")
+    list_undelivered = without_resend(deliver)
+    pg.execute("""CREATE TABLE users (id int PRIMARY KEY, email text);
+                  CREATE TABLE comments (id int PRIMARY KEY, author_id int);
+                  CREATE TABLE profiles (id int PRIMARY KEY, shown boolean);
+                  INSERT INTO users VALUES (7, 'ann@example.org'); INSERT INTO comments VALUES (1, 7);
+                  INSERT INTO profiles VALUES (1, true);
+                  SELECT outbox.track('users'), outbox.track('comments'), outbox.track('profiles');
+                  CREATE FUNCTION refuse(event jsonb) RETURNS int RETURN (event ->> 'payload')::int;
+                  SELECT outbox.create_relay('picky', '{"handler": "refuse", "max_attempts": 1}')""")
+    for where in "email = 'ann@example.org'", "email = 'bob@example.org'":
+        pg.execute("SELECT outbox.backfill('users', jsonb_build_object('relay', 'picky', 'where', %s::text))", (where,))
+    pg.execute("DELETE FROM comments")
+    dead_letters(pg, 2)
+    wait_until(lambda: pg.value("SELECT every(state = 'done') FROM outbox.jobs"))
+
+    with psql_session(pg) as run:
+        run(select)
+        assert run(find)[-1] == ["job", "1"]
+        # Nothing in the profile's event names the person.
+        run(delete.replace("DELETE FROM users", "UPDATE profiles SET shown = false; UPDATE users SET email = NULL"))
+        needed = sorted(dead_letters(pg, 2, "%.updated") + dead_letters(pg, 1, "%.deleted"))
+        assert sorted(row[0] for row in run(list_undelivered) if row[4] == "dead") == needed
+        run(discard)    # too early
+        assert dead_letters(pg, 3) == needed
+
+        pg.execute("CREATE OR REPLACE FUNCTION refuse(event jsonb) RETURNS int RETURN 0")
+        run(deliver)
+        wait_until(lambda: not run(list_undelivered), interval=0.3)
+        run(discard)
+        assert run(find)[-1] == ["job", "0"]
+    wait_until(lambda: pg.value("SELECT delivered FROM outbox.destinations WHERE name = 'picky'") == 3)
+    assert pg.execute("SELECT options ->> 'where' FROM outbox.jobs ORDER BY job_id") == [(None,), ("email = 'bob@example.org'",)]
