@@ -14,11 +14,11 @@ EXCEPTION WHEN undefined_function THEN
 END
 $$;
 
--- Wait for any VACUUM before taking a lock that blocks other sessions. The partitions, which hold the log, need no lock.
+-- Wait for any VACUUM before taking a lock that blocks other sessions.
 DO $$
 BEGIN
-    EXECUTE (SELECT format('LOCK %s IN SHARE UPDATE EXCLUSIVE MODE', string_agg(format('ONLY %s', oid::regclass), ', ' ORDER BY oid))
-               FROM pg_class WHERE relnamespace = 'outbox'::regnamespace AND relkind IN ('r', 'p') AND NOT relispartition);
+    EXECUTE (SELECT format('LOCK %s IN SHARE UPDATE EXCLUSIVE MODE', string_agg(format('ONLY %s', oid::regclass), ', ' ORDER BY relispartition, oid))
+               FROM pg_class WHERE relnamespace = 'outbox'::regnamespace AND relkind IN ('r', 'p'));
 END
 $$;
 

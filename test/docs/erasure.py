@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from harness import processes
 from harness.pages import examples
 from harness.receiver import create_webhook
+from harness.releases import LATEST, install_catalog, update
 from harness.waiting import wait_until
 
 # Only its key identifies a comment, and only its text a vote, which the guide does not list among the person's rows.
@@ -136,3 +137,20 @@ def test_an_anonymizing_update_is_kept_and_waited_for_and_a_backfill_forgets_the
         assert run(find)[-1] == ["job", "0"]
     wait_until(lambda: pg.value("SELECT delivered FROM outbox.destinations WHERE name = 'picky'") == 3)
     assert pg.execute("SELECT options ->> 'where' FROM outbox.jobs ORDER BY job_id") == [(None,), ("email = 'bob@example.org'",)]
+
+
+def test_the_planner_keeps_no_sample_of_events_and_the_update_removes_those_it_has(make_server):
+    samples = "SELECT DISTINCT tablename FROM pg_stats AS s WHERE schemaname = 'outbox' AND s::text ~ 'ann@' ORDER BY 1"
+    pg = install_catalog(make_server(outbox_relay__databases="none").start(), LATEST)
+    pg.execute("""SELECT outbox.emit('t', '{}', 'user', 'ann@example.org'),
+                         outbox.schedule('greet/ann@' || i, now() + '1 day', 't', '{}') FROM generate_series(1, 2) AS i;
+                  INSERT INTO outbox.webhook_attempt (webhook_id, slot, finished_at, duration, message_id, event_type, response)
+                  SELECT 1, i, now(), '0', gen_random_uuid(), 't', 'ann@example.org' FROM generate_series(1, 2) AS i;
+                  INSERT INTO outbox.job (options, relay_id, total, state)
+                  SELECT '{"where": "ann@example.org"}', 1, 0, 'done' FROM generate_series(1, 2);
+                  ANALYZE""")
+    assert pg.execute(samples) == [("event",), ("event_0",), ("job",), ("scheduled_event",), ("webhook_attempt",)]
+    update(pg)
+    assert pg.execute(samples) == []
+    pg.execute("ANALYZE")
+    assert pg.execute(samples) == []

@@ -27,14 +27,15 @@ def test_writes_neither_wait_for_the_update_nor_hold_it_up(make_server, release)
     assert pg.value("SELECT count(*) FROM outbox.event") == 3
 
 
-def test_the_update_blocks_nobody_while_it_waits_for_a_vacuum(make_server):
+@pytest.mark.parametrize("table", ["outbox.webhook_delivery", "outbox.event_0"])
+def test_the_update_blocks_nobody_while_it_waits_for_a_vacuum(make_server, table):
     pg = install_catalog(make_server(autovacuum="off").start(), "1.1")
     with ThreadPoolExecutor() as pool, pg.connect() as vacuum, pg.connect() as updater:
-        vacuum.execute("BEGIN; LOCK outbox.event_0, outbox.webhook_delivery IN SHARE UPDATE EXCLUSIVE MODE")
+        vacuum.execute(f"BEGIN; LOCK outbox.event_0, {table} IN SHARE UPDATE EXCLUSIVE MODE")
         locks = f"SELECT mode FROM pg_locks WHERE pid = {updater.info.backend_pid} AND locktype = 'relation'"
         updating = pool.submit(updater.execute, UPDATE)
         try:
-            wait_until(lambda: pg.execute(f"{locks} AND relation = 'outbox.webhook_delivery'::regclass AND NOT granted"), 30)
+            wait_until(lambda: pg.execute(f"{locks} AND relation = '{table}'::regclass AND NOT granted"), 30)
             assert set(pg.execute(locks)) <= {("AccessShareLock",), ("RowExclusiveLock",), ("ShareUpdateExclusiveLock",)}
         finally:
             vacuum.execute("COMMIT")
