@@ -3,7 +3,7 @@
 import subprocess
 from contextlib import contextmanager
 
-from harness import processes
+from harness import processes, sql_edition
 from harness.pages import examples
 from harness.receiver import create_webhook
 from harness.releases import LATEST, install_catalog, update
@@ -77,11 +77,11 @@ def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, r
         run(select)
         found = run(find)
         assert sorted(key for key, _ in found[:2]) == ["bye", "greet"]
-        assert sorted(event for event, _ in found[2:-10]) == [event for event, in pg.execute(
+        assert sorted(event for event, _ in found[2:-11]) == [event for event, in pg.execute(
             "SELECT event_id FROM outbox.dead_letters WHERE payload::text !~ 'bob@|his remark' ORDER BY 1")]
-        assert {place: int(count) for place, count in found[-10:]} == {
+        assert {place: int(count) for place, count in found[-11:]} == {
             "event": 2, "dead_letters": 3, "parked": 2, "inbox_parked": 0, "webhook_delivery": 1, "webhook_attempt": 3,
-            "destinations": 1, "scheduled": 1, "capture_failure": 0, "job": 0}
+            "overflow": 0, "destinations": 1, "scheduled": 1, "capture_failure": 0, "job": 0}
 
         receiver.answer = lambda request: 400 if request.json["entity_type"] == "comments" else 200
         run(delete)
@@ -96,7 +96,7 @@ def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, r
         wait_until(lambda: not run(list_undelivered), interval=0.3)
         run(discard)
         pg.set(outbox_relay__retention="1s")
-        wait_until(lambda: [count for _, count in run(find)] == ["0"] * 10, 60, interval=0.3)
+        wait_until(lambda: [count for _, count in run(find)] == ["0"] * 11, 60, interval=0.3)
     assert tables_with(pg, r"ann@ex|Ann Lee\M|her secret|her birthday|author_id\W+7\M") == []
     assert all("outbox.dead_letters" in tables_with(pg, text) for text in ("bob@example.org", "his remark"))
     assert pg.execute("SELECT key FROM outbox.scheduled") == [("other",)]
@@ -154,3 +154,10 @@ def test_the_planner_keeps_no_sample_of_events_and_the_update_removes_those_it_h
     assert pg.execute(samples) == []
     pg.execute("ANALYZE")
     assert pg.execute(samples) == []
+
+
+def test_the_planner_keeps_no_sample_of_the_sql_editions_events(make_server):
+    pg = sql_edition.stock_server(make_server)
+    sql_edition.install(pg)
+    pg.execute("SELECT outbox.emit('t', '{}', 'user', 'ann@example.org') FROM generate_series(1, 2); ANALYZE")
+    assert pg.execute("SELECT attname FROM pg_stats AS s WHERE schemaname = 'outbox' AND s::text ~ 'ann@'") == []

@@ -27,6 +27,13 @@ IF to_regclass('outbox.sql_edition_kept') IS NULL THEN
     ) WITH (autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_threshold = 5000, vacuum_index_cleanup = on);
 END IF;
 
+-- ANALYZE would keep samples of these columns in pg_statistic after their events are gone, beyond the reach of an erasure.
+EXECUTE (SELECT coalesce(string_agg(format('ALTER TABLE %s ALTER %I SET STATISTICS 0', attrelid::regclass, attname), '; '), '')
+           FROM pg_attribute
+          WHERE attrelid IN ('outbox.sql_edition_event'::regclass, 'outbox.sql_edition_kept'::regclass)
+            AND attname IN ('entity_id', 'ordering_key', 'workspace_id', 'project_id', 'initiator_id', 'headers')
+            AND attstattarget IS DISTINCT FROM 0);
+
 -- Moves the events that a puller has stored, and returns the highest pull_order that they got. "seen" is the highest that the
 -- puller knows. If another puller has added later ones, nothing moves and the result is null: the caller must read those first.
 --
