@@ -59,11 +59,6 @@ DECLARE
 BEGIN
     SELECT id, restored AND id NOT IN (SELECT id FROM outbox.paused_by_restore) AS is_of_dump INTO resumed
       FROM outbox.destination_state AS d WHERE (d.kind, d.name) = ($1, $2);
-    IF resumed.is_of_dump AND kind IN ('relay', 'webhook') THEN
-        RAISE WARNING '% "%" came with a dump or a copied database', kind, name
-              USING DETAIL = 'A dump omits the log, so the events that were pending in the log of the original are not delivered here.',
-                    HINT = 'Unless it was drained before the dump, drain it in the original, or send the rows with outbox.backfill().';
-    END IF;
     IF resumed.is_of_dump AND (kind, name) = ('relay', 'default') THEN      -- it goes on as in the original
         INSERT INTO outbox.exchange_claim SELECT log_id FROM outbox.installation ON CONFLICT DO NOTHING;
     END IF;

@@ -12,6 +12,7 @@ CREATE OR REPLACE FUNCTION outbox.purposes(OUT purpose text, OUT privilege text,
             "SELECT": ["rules", "jobs"]},
         "backup": {"EXECUTE": ["overflow_of"]},
         "testing": {"EXECUTE": ["flush"], "SELECT": ["event", "scheduled"]},
+        "backup": {"EXECUTE": ["events_to_carry"]},
         "webhooks": {
             "EXECUTE": ["create_webhook", "alter_webhook", "drop_webhook", "ping_webhook", "rotate_webhook_secret", "ascii_json",
                         "pause_destination", "resume_destination", "retry_now", "resend", "discard_dead", "distribute_config"],

@@ -96,3 +96,29 @@ BEGIN
     END IF;
 END
 $$;
+
+CREATE TABLE outbox.carried_event (
+    id             bigint      PRIMARY KEY,
+    relay_ids      integer[]   NOT NULL,
+    event_id       uuid        NOT NULL,
+    event_type     text        NOT NULL,
+    entity_type    text,
+    entity_id      text,
+    ordering_key   text,
+    payload        json        NOT NULL,
+    workspace_id   text,
+    project_id     text,
+    initiator_id   text,
+    initiator_type text        NOT NULL,
+    schema_version text,
+    headers        jsonb,
+    created_at     timestamptz NOT NULL
+);
+
+-- Dumps now include this table, so a restore may write to it.
+CREATE OR REPLACE TRIGGER skip_replicated_row BEFORE INSERT OR UPDATE OR DELETE ON outbox.capture_failure
+    FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
+ALTER TABLE outbox.capture_failure ENABLE REPLICA TRIGGER skip_replicated_row;
+
+-- The purpose "backup" is extended to these older tables, as if they were new.
+SET LOCAL outbox_relay_update.newly_dumped = 'outbox.capture_failure,outbox.emitted';

@@ -5,6 +5,7 @@
 DO $$
 DECLARE
     old_objects CONSTANT text[] := current_setting('outbox_relay_update.old_objects');
+    newly_dumped CONSTANT text[] := string_to_array(coalesce(current_setting('outbox_relay_update.newly_dumped', true), ''), ',');
     statement text;
 BEGIN
     FOR statement IN
@@ -14,7 +15,8 @@ BEGIN
             UNION ALL
             SELECT 'TABLE', relname, false, tableoid, oid, relowner, relacl FROM pg_class WHERE relnamespace = 'outbox'::regnamespace
         ), needs AS (
-            SELECT purpose, privilege, kind, identity, owner, acl, identity = ANY (old_objects) AS is_old
+            SELECT purpose, privilege, kind, identity, owner, acl,
+                   identity = ANY (old_objects) AND NOT (purpose = 'backup' AND identity = ANY (newly_dumped)) AS is_old
               FROM (SELECT * FROM outbox.purposes()
                     UNION ALL SELECT 'every function', 'EXECUTE', 'ROUTINE', name FROM members WHERE is_function) AS p
               JOIN members USING (kind, name), pg_identify_object(tableoid, oid, 0) AS o (type, schema, object_name, identity)

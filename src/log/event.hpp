@@ -15,6 +15,9 @@ struct EventId {
     auto operator<=>(const EventId &) const = default; // NOLINT(modernize-use-nullptr): a false alarm of clang-tidy 14
 };
 
+// The xid of the events that came with a dump. No transaction has it, and every real snapshot sees it.
+inline constexpr std::uint64_t carried_xid = 2;
+
 // One row of the log as the window reader shows it. All text is UTF-8, whatever the database's encoding;
 // every view is valid only during the call it was passed to. nullopt is SQL null.
 struct EventView {

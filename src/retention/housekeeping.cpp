@@ -258,6 +258,8 @@ void Housekeeping::forget_emitted()
                 pg::query("WITH gone AS (DELETE FROM outbox.emitted WHERE ctid = ANY (ARRAY("
                           "  SELECT ctid FROM outbox.emitted"
                           "   WHERE id < coalesce((SELECT min(id) FROM outbox.event), 9223372036854775807)"
+                          // Those of a restored dump have no events here, and stay until the first truncation.
+                          "     AND id <= (SELECT max(highest_id) FROM outbox.slice)"
                           "     AND NOT EXISTS (SELECT FROM outbox.parked AS p WHERE p.id = emitted.id)"
                           "     AND NOT EXISTS (SELECT FROM outbox.overflow_chunk_of(emitted.id)) LIMIT " +
                           std::to_string(page) + ")) RETURNING 1) SELECT count(*) FROM gone");

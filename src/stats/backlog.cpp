@@ -48,6 +48,12 @@ SELECT count(*) FILTER (WHERE counts),
                              OR coalesce(id <= last_id AND pg_visible_in_snapshot(xid, upper), false)
                    FROM unnest(outstanding) AS o
                   CROSS JOIN LATERAL (SELECT * FROM outbox.event WHERE id >= lower(o) AND id < upper(o) OFFSET 0) AS e
+                  LIMIT $8)
+                UNION ALL
+                (SELECT id, '2', 0, event_id, event_type, entity_type, entity_id, ordering_key, payload, workspace_id,
+                        project_id, initiator_id, initiator_type, schema_version, headers, created_at, true
+                   FROM outbox.carried_event -- of a restored dump, until the first resume
+                  WHERE relay_id = ANY (relay_ids)
                   LIMIT $8)) AS looked_at
         OFFSET 0) AS judged) AS counted
  ORDER BY place

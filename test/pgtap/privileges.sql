@@ -25,7 +25,7 @@ SELECT is_empty($$
        AND NOT coalesce(p.proconfig @> ARRAY['search_path=pg_catalog, pg_temp'], false)$$,
     'every function has a fixed search_path, but track, alter_rule, untrack and adopt, which pass the session''s on to the users'' triggers, drain_destination, which could not end its transaction, and those called for each row, which a SET would cost more than they do: they look no unqualified name up, or fix the path themselves');
 SELECT is(ARRAY(SELECT p.proname FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosecdef ORDER BY 1)::text,
-    '{asyncapi,breaking_changes,cancel_job,declare_queue,delay_stats,destination_status,discard_dead,distribute_config,drop_inbox,drop_webhook,emit,event_schema,find_relay,health,history,inbox_stats,kept_by,log_size,metrics,pause_destination,ping_webhook,problems,problems_with_kind,pull_stats,queue_stats,register_schema,replay,resend,reset_stats,resume_destination,resume_restored,retry_now,rotate_webhook_secret,skip_event,stats,trace,trace_entity,trace_event,trace_row,unsettled,unsettled_in,verify}', 'only these functions run as their owner');
+    '{asyncapi,breaking_changes,cancel_job,declare_queue,delay_stats,destination_status,discard_dead,distribute_config,drop_inbox,drop_webhook,emit,event_schema,events_to_carry,find_relay,health,history,inbox_stats,kept_by,log_size,metrics,pause_destination,ping_webhook,problems,problems_with_kind,pull_stats,queue_stats,register_schema,replay,resend,reset_stats,resume_destination,resume_restored,retry_now,rotate_webhook_secret,skip_event,stats,trace,trace_entity,trace_event,trace_row,unpack_carried_events,unsettled,unsettled_in,verify}', 'only these functions run as their owner');
 
 CREATE ROLE outbox_test_monitor IN ROLE pg_monitor;
 CREATE ROLE outbox_test_nobody;
@@ -40,6 +40,7 @@ SELECT lives_ok('SELECT * FROM outbox.capture_stats()', 'pg_monitor reads what c
 SELECT lives_ok('SELECT * FROM outbox.health()', 'pg_monitor asks whether all is well');
 SELECT lives_ok('SELECT * FROM outbox.rules', 'pg_monitor reads the rules');
 SELECT throws_ok('SELECT * FROM outbox.event', '42501', NULL, 'pg_monitor does not read events: they hold the rows of tables');
+SELECT throws_ok('SELECT * FROM outbox.events_to_carry()', '42501', NULL, 'nor those that a dump carries');
 SELECT throws_ok('SELECT * FROM outbox.capture_failure', '42501', NULL, 'nor failures: they hold rows, too, and unmasked');
 SELECT throws_ok($$SELECT outbox.reconcile('pg_class')$$, '42501', NULL, 'pg_monitor does not reconcile');
 SELECT throws_ok('SELECT outbox.reclaim()', '42501', NULL, 'pg_monitor does not reclaim');

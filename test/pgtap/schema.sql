@@ -4,7 +4,7 @@ CREATE EXTENSION pgtap;
 SELECT no_plan();
 
 SELECT has_extension('outbox_relay');
-SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
+SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'carried_event', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
                                   'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history', 'trusted_owner',
                                   'pull', 'pull_dead', 'pull_mark', 'pull_problem', 'declared_queue', 'restore_protection', 'restore_pause', 'exchange_claim',
                                   'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state',
@@ -102,9 +102,10 @@ SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension W
     ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive',
           'outbox.inbox', 'outbox.inbox_seen', 'outbox.inbox_parked', 'outbox.webhook', 'outbox.webhook_change',
           'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery', 'outbox.schema_history',
-          'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred', 'outbox.webhook_overflow', 'outbox.lost_trigger', 'outbox.scheduled_event',
-          'outbox.vacated_name', 'outbox.restore_protection', 'outbox.declared_queue', 'outbox.trusted_owner'],
-    'a dump carries relays, parked and dead events, and where to archive, and neither the log nor its positions');
+          'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred', 'outbox.lost_trigger', 'outbox.scheduled_event',
+          'outbox.vacated_name', 'outbox.restore_protection', 'outbox.declared_queue', 'outbox.trusted_owner',
+          'outbox.capture_failure', 'outbox.emitted', 'outbox.carried_event', 'outbox.webhook_overflow'],
+    'a dump carries relays, undelivered, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');
 SELECT sequences_are('outbox', ARRAY['relay_id'], 'no sequence but that of relays: lastval() belongs to the application');
 

@@ -1,6 +1,7 @@
 
--- The tables that pg_dump includes. The log and everything that refers to positions in it are left out, because
--- transaction IDs mean nothing on another server.
+-- The tables that pg_dump includes. The log and the positions in it are left out, because transaction IDs mean nothing
+-- on another server. Its undelivered events are dumped as further rows of outbox.carried_event instead: pg_dump appends a
+-- table's condition to its SELECT.
 --
 -- The sequence outbox.relay_id is left out too. pg_dump would read it even with --schema-only, which fails for a role
 -- without privileges on it. outbox.create_relay() skips the IDs of restored relays instead.
@@ -14,11 +15,10 @@ BEGIN
                               outbox.webhook_delivery, outbox.schema_history, outbox.pull, outbox.pull_dead,
                               outbox.webhook_deferred, outbox.lost_trigger, outbox.scheduled_event,
                               outbox.vacated_name, outbox.restore_protection, outbox.declared_queue,
-                              outbox.trusted_owner}'::regclass[] LOOP
+                              outbox.trusted_owner, outbox.capture_failure, outbox.emitted}'::regclass[] LOOP
         PERFORM pg_catalog.pg_extension_config_dump(target, '');
     END LOOP;
-    -- pg_dump appends the condition to its query. So the table also gets the events that webhooks still have in the log.
-    PERFORM pg_catalog.pg_extension_config_dump('outbox.webhook_overflow',
-                                                'WHERE true UNION ALL SELECT * FROM outbox.overflow_of(0, 9223372036854775806)');
+    PERFORM pg_catalog.pg_extension_config_dump('outbox.carried_event', 'WHERE true UNION ALL SELECT * FROM outbox.events_to_carry()');
+    PERFORM pg_catalog.pg_extension_config_dump('outbox.webhook_overflow', 'WHERE true UNION ALL SELECT * FROM outbox.overflow_to_carry()');
 END
 $$;

@@ -3,14 +3,15 @@
 -- the tables that the application writes to.
 
 -- Every table ignores the rows that logical replication applies. A table that dumps include has an argument, because a
--- restore may also run with session_replication_role = replica.
+-- restore may also run with session_replication_role = replica. outbox.emitted has none, because an update cannot replace
+-- its trigger. Such a restore then only forgets which event IDs were taken.
 DO $$
 DECLARE
     target regclass;
     argument text;
 BEGIN
     FOR target, argument IN
-        SELECT c.oid, CASE WHEN c.oid = ANY (extconfig) THEN quote_literal('carried by dumps') END
+        SELECT c.oid, CASE WHEN c.oid = ANY (extconfig) AND relname <> 'emitted' THEN quote_literal('carried by dumps') END
           FROM pg_class AS c, pg_extension
          WHERE extname = 'outbox_relay' AND relnamespace = 'outbox'::regnamespace AND relkind IN ('r', 'p') AND NOT relispartition
            AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'skip_replicated_row')
@@ -41,6 +42,11 @@ CREATE OR REPLACE TRIGGER note_filter_change BEFORE UPDATE OF options ON outbox.
     FOR EACH ROW EXECUTE FUNCTION outbox.note_filter_change();
 CREATE OR REPLACE TRIGGER note_filter_change BEFORE UPDATE OF options ON outbox.webhook
     FOR EACH ROW EXECUTE FUNCTION outbox.note_filter_change();
+
+-- Every way of resuming a restored relay gives it this database's log_id.
+CREATE OR REPLACE TRIGGER unpack_carried_events AFTER UPDATE OF log_id OR DELETE ON outbox.relay
+    FOR EACH STATEMENT EXECUTE FUNCTION outbox.unpack_carried_events();
+ALTER TABLE outbox.relay ENABLE ALWAYS TRIGGER unpack_carried_events;
 
 DO $$
 BEGIN

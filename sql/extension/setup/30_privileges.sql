@@ -37,6 +37,8 @@ BEGIN
             EXECUTE format('GRANT SELECT ON %s TO pg_monitor', object.identity);
         ELSIF object.identity = 'outbox.scheduled' THEN
             GRANT SELECT (deliver_at) ON outbox.scheduled TO pg_monitor;
+        ELSIF object.name = 'events_to_carry' THEN
+            GRANT EXECUTE ON FUNCTION outbox.events_to_carry TO pg_read_all_data;
         END IF;
     END LOOP;
 END

@@ -73,6 +73,27 @@ CREATE TABLE outbox.emitted (
 COMMENT ON TABLE outbox.emitted IS
     'Maps the UUIDs that callers have supplied to the IDs of their events, so that a repeated UUID makes no second event.';
 
+CREATE TABLE outbox.carried_event (
+    id             bigint      PRIMARY KEY,
+    relay_ids      integer[]   NOT NULL,
+    event_id       uuid        NOT NULL,
+    event_type     text        NOT NULL,
+    entity_type    text,
+    entity_id      text,
+    ordering_key   text,
+    payload        json        NOT NULL,
+    workspace_id   text,
+    project_id     text,
+    initiator_id   text,
+    initiator_type text        NOT NULL,
+    schema_version text,
+    headers        jsonb,
+    created_at     timestamptz NOT NULL
+);
+COMMENT ON TABLE outbox.carried_event IS
+    'The undelivered events of a restored dump. They move into the log as soon as any relay is resumed or dropped.';
+COMMENT ON COLUMN outbox.carried_event.relay_ids IS 'The relays that had not settled the event.';
+
 CREATE TABLE outbox.undelivered (
     destination_id bigint      NOT NULL,
     lowest_id      bigint      NOT NULL,

@@ -41,6 +41,9 @@ std::optional<Position> Lookahead::look(const Position &position, std::size_t ma
     std::optional<Window> window = std::exchange(window_, std::nullopt);
     if (!position.open || !position.outstanding.empty())
         return std::nullopt;
+    // The events of a dump look like one large transaction, but are a backlog, which nothing overtakes.
+    if (position.open->upper.xmax == carried_xid + 1)
+        return std::nullopt;
     if (!window)
         window = Window{{max_events, max_bytes}, position.open->upper, Clock::now() + first_look_after};
     std::optional<Position> ahead;

@@ -92,7 +92,8 @@ TupleTableSlot *form_row(const WriteTarget &target, const NewEvent &event, Event
 {
     Row row(target);
     row.set(Column::id, Int64GetDatum(id.value));
-    row.set(Column::xid, FullTransactionIdGetDatum(GetTopFullTransactionId()));
+    row.set(Column::xid, FullTransactionIdGetDatum(event.is_carried ? FullTransactionIdFromU64(carried_xid)
+                                                                    : GetTopFullTransactionId()));
     row.set(Column::slice, Int16GetDatum(target.slice));
     row.set(Column::event_id, UUIDPGetDatum(&event_id));
     row.set(Column::event_type, event.event_type);

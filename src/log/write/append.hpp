@@ -30,6 +30,7 @@ struct NewEvent {
     text *schema_version;
     Jsonb *headers;
     std::int64_t created_at; // a TimestampTz; 0: now
+    bool is_carried;         // it came with a dump, and gets carried_xid
 };
 
 // The next id of the server's clock. Gives the transaction its xid first: for one row, id order is commit order.

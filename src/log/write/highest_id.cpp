@@ -79,11 +79,9 @@ std::int64_t highest_truncated()
     return highest;
 }
 
-} // namespace
-
-EventId highest_parked_id()
+EventId highest_in_table(const char *name)
 {
-    const Oid oid = pg::table_oid("parked");
+    const Oid oid = pg::table_oid(name);
     if (!OidIsValid(oid) || !ConditionalLockRelationOid(oid, AccessShareLock))
         return {0};
     Relation table = try_table_open(oid, NoLock);
@@ -94,6 +92,14 @@ EventId highest_parked_id()
     const std::int64_t highest = highest_indexed(table, "id");
     table_close(table, AccessShareLock);
     return {highest};
+}
+
+} // namespace
+
+EventId highest_restored_id()
+{
+    return std::max(
+        {highest_in_table("parked"), highest_in_table("carried_event"), highest_in_table("capture_failure")});
 }
 
 EventId highest_logged_id(Oid event)

@@ -10,7 +10,7 @@ namespace outbox::log {
 // (what was truncated); waits for a slice that is being truncated. 0 if there is none. `event` is outbox.event's OID.
 EventId highest_logged_id(Oid event);
 
-// In outbox.parked: above those only if a dump was restored, which may happen at any time. Never waits.
-EventId highest_parked_id();
+// In the tables that a dump includes: above those only if one was restored, which may happen at any time. Never waits.
+EventId highest_restored_id();
 
 } // namespace outbox::log

@@ -203,7 +203,7 @@ const WriteTarget &write_target()
         make_cache();
     // An extension that was dropped and created again is another log.
     if (raised_for != cache.target.event) {
-        raise_clock(highest_parked_id());
+        raise_clock(highest_restored_id());
         if (!clock_is_above(cache.target.event)) {
             raise_clock(highest_logged_id(cache.target.event));
             note_clock_is_above(cache.target.event);

@@ -145,8 +145,9 @@ def test_after_the_guides_steps_each_row_is_delivered_or_still_at_the_source(pg,
     script.write_text("".join(sql for _, sql in blocks(steps)), encoding="utf-8")
     output = pg.psql("-Atf", script)
     wait_until(lambda: not pg.pids("outbox_relay pull"))
-    delivered, left = handlers.calls(pg), pending(source)
-    note(f"{delivered} delivered, {left} at the source")
+    in_dump = "SELECT (SELECT count(*) FROM app.handled) + count(*) FROM outbox.events_to_carry()"
+    delivered, left = pg.value(in_dump) if "Move" in heading else handlers.calls(pg), pending(source)
+    note(f"{delivered} delivered or in the dump, {left} at the source")
     assert delivered + left == 10_000
     if "Move" in heading:
         pg.execute(re.search("SELECT outbox.adopt.*;", output).group())

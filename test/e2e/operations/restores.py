@@ -110,7 +110,7 @@ def test_a_copy_keeps_its_events_out_of_the_archive_until_it_is_told(start_insta
     assert run("SELECT 1 FROM outbox.problems() WHERE problem = 'archive fails'") == []
 
 
-def test_the_resume_after_a_dump_names_the_missing_log_and_keeps_the_report_of_a_loss(brokerless, make_server, receiver):
+def test_the_resume_after_a_dump_warns_of_nothing_and_keeps_the_report_of_a_loss(brokerless, make_server, receiver):
     def health():
         return copy.execute("SELECT problem FROM outbox.problems()")
 
@@ -124,7 +124,7 @@ def test_the_resume_after_a_dump_names_the_missing_log_and_keeps_the_report_of_a
         warnings = warnings_of(session)
         session.execute("SELECT outbox.resume_destination('webhook', 'w')")
         wait_webhook(copy, "w", "(delivered, dropped) = (5, 15)")
-        assert (warnings, health()) == (['webhook "w" came with a dump or a copied database'], [("webhook overflow",)])
+        assert (warnings, health()) == ([], [("webhook overflow",)])
     copy.execute("SELECT outbox.resume_destination('webhook', 'w')")
     wait_until(lambda: health() == [])
 

@@ -67,7 +67,8 @@ def test_the_purposes_of_a_role_cover_the_new_objects_also_in_a_dump(install, re
                    GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO admin""")
     update(pg)
     dump = pg.run_client("pg_dump", "--schema-only")
-    assert ("GRANT SELECT ON TABLE outbox.declared_queue TO backup;" in dump) == extends
+    for name in "TABLE outbox.declared_queue", "TABLE outbox.capture_failure", "FUNCTION outbox.events_to_carry()":
+        assert (f" ON {name} TO backup;" in dump) == extends
     assert pg.execute("""SELECT has_table_privilege('partial', 'outbox.declared_queue', 'SELECT'),
                                 has_function_privilege('backup', 'outbox.pull_entries'::regproc, 'EXECUTE')""") == [(False, False)]
     if extends:

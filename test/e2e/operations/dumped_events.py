@@ -1,0 +1,249 @@
+"""A full dump has every undelivered event, and each destination gets its own after the resume."""
+
+import json
+import time
+import uuid
+from contextlib import closing
+
+import pytest
+
+from harness import clients, handlers
+from harness.consumer import read_queue
+from harness.receiver import create_webhook
+from harness.waiting import wait_until
+
+LOOPBACK = {"outbox_relay__webhook_allowed_networks": "127.0.0.1/32"}
+KEYS = 20
+# The rows say which events must exist: those of a key are numbered from 1 to its n. pg_dump reads `a.first` before the log.
+ITEMS = f"""
+    CREATE SCHEMA a;
+    CREATE TABLE a.first AS SELECT md5(i::text) FROM generate_series(1, 30000) AS i;
+    CREATE TABLE item AS SELECT id, 0 AS n FROM generate_series(1, {KEYS}) AS id"""
+CHANGE = """WITH changed AS (UPDATE item SET n = n + 1 WHERE id BETWEEN %s AND %s RETURNING *)
+            SELECT outbox.emit('t', jsonb_build_object('n', n), 'thing', id::text) FROM changed"""
+
+
+def change(pg, times=1):
+    for _ in range(times):
+        pg.execute(CHANGE, (1, KEYS))
+
+
+def changes(pg):
+    return {str(key): list(range(1, n + 1)) for key, n in pg.execute("SELECT id, n FROM item WHERE n > 0")}
+
+
+def by_key(events):
+    numbers = {}
+    for key, n in events:
+        numbers.setdefault(key, []).append(n)
+    return numbers
+
+
+def resume(pg, *names):
+    for name in names:
+        pg.execute("SELECT outbox.resume_destination(kind, name) FROM outbox.destinations WHERE name = %s", (name,))
+
+
+def pause(pg, *names):
+    for name in names:
+        pg.execute("SELECT outbox.pause_destination('relay', %s)", (name,))
+    wait_until(lambda: pg.value("SELECT bool_and(state = 'paused') FROM outbox.stats() WHERE relay = ANY (%s)", (list(names),)))
+
+
+def dump(pg, *options, user="postgres"):
+    path = pg.directory / f"dump.{uuid.uuid4()}"
+    pg.run_client("pg_dump", "-Fc", "-f", path, *options, user=user)
+    return path
+
+
+def consume(pg):
+    """Empties the relay `c`. Its effects commit with its position, as those of the handler do."""
+    with clients.client(pg) as client:
+        while batch := client.receive(wait="0"):
+            client.session.execute("INSERT INTO app.consumed (key, n) SELECT * FROM unnest(%s::text[], %s::int[])",
+                                   [list(column) for column in zip(*batch)])
+            client.ack_all()
+
+
+def consumed(pg):
+    consume(pg)
+    return by_key(pg.execute("SELECT key, n FROM app.consumed ORDER BY place"))
+
+
+def handled(pg):
+    return by_key(pg.execute("SELECT key, n FROM app.handled ORDER BY place"))
+
+
+def prepare(pg):
+    """Creates the items and the consumer `c`."""
+    pg.execute(ITEMS)
+    clients.create_relay(pg, lanes=2)
+    pg.execute("CREATE TABLE app.consumed (place serial, key text, n int); ALTER TABLE app.consumed OWNER TO app")
+    return pg
+
+
+@pytest.fixture
+def pg(brokerless):
+    return prepare(brokerless)
+
+
+@pytest.fixture
+def restore(make_server):
+    def into_new_server(path, **settings):
+        copy = make_server(**LOOPBACK, **settings).start()
+        copy.execute("CREATE ROLE app LOGIN; CREATE ROLE backup")
+        copy.run_client("pg_restore", "--exit-on-error", "-j4", "-d", "postgres", path)
+        return copy
+
+    return into_new_server
+
+
+class EveryKind:
+    """A broker's relay with one lane and one with three, a handler, a consumer and a webhook."""
+
+    QUEUES = ("narrow", "wide")
+    NAMES = (*QUEUES, "audit", "c", "w")
+
+    def __init__(self, pg, broker, receiver):
+        self.broker, self.receiver = broker, receiver
+        self.messages = {queue: [] for queue in self.QUEUES}
+        pg.execute("SELECT outbox.drop_relay('default')")
+        prepare(pg)
+        handlers.create_relay(pg)
+        create_webhook(pg, receiver, "w")
+        for queue, lanes in zip(self.QUEUES, (1, 3)):
+            broker.declare(queue, exchange=queue)
+            pg.execute("SELECT outbox.create_relay(%s, %s)", (queue, json.dumps({"exchange": queue, "lanes": lanes})))
+
+    def close(self):
+        self.broker.delete(queues=self.QUEUES, exchanges=self.QUEUES)
+
+    def arrivals(self):
+        for queue, messages in self.messages.items():
+            messages += [message.envelope for message in read_queue(self.broker, queue, (), quiet=0.1)]
+        bodies = self.messages | {"w": [request.json for request in self.receiver.accepted()]}
+        return {name: [(body["entity_id"], body["payload"]["n"]) for body in each] for name, each in bodies.items()}
+
+    def check(self, copy):
+        """Makes newer changes, and resumes one destination after the other. Returns figures."""
+        def firsts():
+            outside = {name: by_key(dict.fromkeys(events)) for name, events in self.arrivals().items()}
+            return outside | {"audit": handled(copy), "c": consumed(copy)}
+
+        def count(numbers):
+            return sum(map(len, numbers.values()))
+
+        restored = count(changes(copy))
+        backlogs = dict(copy.execute("SELECT relay, sum(backlog)::int FROM outbox.stats() GROUP BY 1"))
+        change(copy)
+        expected = changes(copy)
+        resume(copy, *self.NAMES)
+        copy.execute("SELECT outbox.resume_destination('relay', 'outbox.webhooks')")
+        wait_until(lambda: all(count(numbers) >= count(expected) for numbers in firsts().values()), 30, "all events have arrived")
+        assert firsts() == dict.fromkeys(self.NAMES, expected)
+        assert copy.execute("SELECT name, problem FROM outbox.relay, outbox.verify(name) WHERE problem IS NOT NULL") == []
+        assert copy.execute("TABLE outbox.carried_event") == []
+        duplicates = {name: len(events) - len(set(events)) for name, events in self.arrivals().items()}
+        return f"{restored} restored changes, none missing or out of order; backlogs {backlogs}; duplicates {duplicates}"
+
+
+@pytest.fixture
+def every_kind(start_installed, broker, receiver):
+    pg = start_installed(outbox_relay__amqp_url=broker.url(), **LOOPBACK)
+    with closing(EveryKind(pg, broker, receiver)) as kinds:
+        yield pg, kinds
+
+
+def fall_behind(pg):
+    """Leaves each destination at another position."""
+    for name in ("narrow", "audit", "wide", "outbox.webhooks"):
+        change(pg)
+        wait_until(lambda: pg.value("SELECT sum(backlog) = 0 FROM outbox.stats() WHERE relay = %s", (name,)))
+        pause(pg, name)
+        if name == "audit":
+            consume(pg)
+    change(pg, 3)
+
+
+@pytest.mark.core
+def test_each_kind_of_destination_gets_its_undelivered_events_before_newer_ones(every_kind, restore, broker):
+    pg, kinds = every_kind
+    fall_behind(pg)
+    copy = restore(dump(pg), outbox_relay__amqp_url=broker.url(), outbox_relay__clock_offset=-3600)
+    kinds.check(copy)
+    assert {name: len(events) for name, events in kinds.arrivals().items()} == dict.fromkeys(("narrow", "wide", "w"), 8 * KEYS)
+
+
+@pytest.mark.parametrize("option, grant", [("--inserts", "GRANT pg_read_all_data TO backup"), ("--compress=0", """
+    SELECT outbox.grant_access('backup', 'backup'); GRANT USAGE ON SCHEMA a, app TO backup;
+    GRANT SELECT ON ALL TABLES IN SCHEMA a, app, public TO backup; GRANT SELECT ON ALL SEQUENCES IN SCHEMA app TO backup""")],
+                         ids=["pg_read_all_data", "purpose"])
+def test_a_role_for_backups_dumps_the_events_and_a_copy_passes_them_on(pg, restore, option, grant):
+    pg.execute(f"TRUNCATE a.first; CREATE ROLE backup LOGIN; {grant}")
+    change(pg, 2)
+    first = restore(dump(pg, option, user="backup"), outbox_relay__clock_offset=-3600)
+    assert first.value("SELECT sum(backlog) FROM outbox.stats()") == 2 * KEYS
+    change(first)
+    second = restore(dump(first))
+    resume(second, "c")
+    assert consumed(second) == changes(first)
+
+
+def test_a_late_commit_and_a_parked_event_keep_their_places(pg, restore):
+    pg.execute("""SELECT outbox.create_relay('behind', '{"consumer": "app"}')""")
+    with pg.connect(autocommit=False) as late, clients.client(pg) as client:
+        late.execute(CHANGE, (1, 1))
+        pg.execute(CHANGE, (2, 2))
+        client.receive()
+        client.fail()
+        pg.execute(CHANGE, (3, KEYS))
+        consume(pg)
+    pg.execute("UPDATE outbox.parked SET next_attempt_at = now() + '1 hour'")
+    pg.execute(CHANGE, (1, 2))
+    copy = restore(dump(pg))
+    resume(copy, "c")
+    copy.execute("SELECT outbox.retry_now('relay', 'c')")
+    wait_until(lambda: consumed(copy) == changes(copy), 10)
+    clients.assert_counted_once(copy)
+
+
+def test_the_events_of_a_dropped_relay_do_not_stay(pg, restore):
+    change(pg)
+    copy = restore(dump(pg))
+    assert copy.value("SELECT count(*) FROM outbox.carried_event") == KEYS
+    copy.execute("SELECT outbox.drop_relay('c')")
+    assert copy.execute("SELECT id FROM outbox.carried_event UNION ALL SELECT id FROM outbox.event") == []
+
+
+def test_a_dormant_default_adds_no_events(start_installed):
+    pg = prepare(start_installed())
+    change(pg)
+    consume(pg)
+    assert pg.execute("SELECT * FROM outbox.events_to_carry()") == []
+
+
+def test_an_event_is_carried_whole_and_chosen_ids_stay_taken(pg, restore):
+    emit = """SELECT outbox.emit('t', (SELECT jsonb_agg(md5) FROM a.first WHERE md5 < '1'), 'e', 'i', 'o', 'w', 'p', 'u', 'SYSTEM',
+                                 '3', '{"h": 1}', %s)"""
+    events = "SELECT to_jsonb(e) - 'xid' - 'slice' FROM outbox.event AS e WHERE event_id = %s"
+    delivered, pending = uuid.uuid4(), uuid.uuid4()
+    pg.execute(emit, (delivered,))
+    consume(pg)
+    pg.execute(emit, (pending,))
+    copy = restore(dump(pg), outbox_relay__retention="5s").restart()
+    wait_until(lambda: copy.pids("outbox_relay keeper", "postgres"))
+    time.sleep(0.3)     # a new keeper forgets the IDs of events that are gone
+    for chosen in delivered, pending:
+        copy.execute(emit, (chosen,))
+    resume(copy, "c")
+    assert copy.execute("SELECT event_id FROM outbox.event") == [(pending,)]
+    assert copy.execute(events, (pending,)) == pg.execute(events, (pending,))
+
+
+def test_a_capture_failure_can_be_reconciled_after_a_restore(pg, restore):
+    pg.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE divisor AS SELECT 0 AS d;
+                  SELECT outbox.track('t', '{"on_failure": "record", "enrich": {"q": "SELECT 1 / d FROM public.divisor"}}')""")
+    pg.execute("INSERT INTO t VALUES (1)")
+    copy = restore(dump(pg))
+    copy.execute("UPDATE divisor SET d = 1; SELECT outbox.reconcile('t')")
+    assert copy.execute("SELECT event_type, entity_id FROM outbox.event") == [("t.created", "1")]
