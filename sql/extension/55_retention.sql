@@ -79,8 +79,8 @@ COMMENT ON FUNCTION outbox.turn_due IS
     'Internal. Whether the current slice has reached a sixth of the retention time or size, so that writing moves to the next '
     'free slice.';
 
-CREATE OR REPLACE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
-    LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+CREATE OR REPLACE FUNCTION outbox.reasons_to_keep(slice smallint) RETURNS text[]
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
     AS $$
     SELECT array_remove(ARRAY[
                CASE WHEN s.until + current_setting('outbox_relay.retention')::interval > clock_timestamp()
@@ -101,9 +101,49 @@ CREATE OR REPLACE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
       FROM outbox.slice AS s, outbox.log_size() AS size
      WHERE s.slice = $1
     $$;
+COMMENT ON FUNCTION outbox.reasons_to_keep IS 'Internal. The part of outbox.kept_by() that does not concern snapshots.';
+
+CREATE OR REPLACE FUNCTION outbox.has_webhook_events(slice smallint) RETURNS boolean
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM outbox.webhook_deferred WHERE lowest_id <= (SELECT max(id) FROM outbox.event AS e WHERE e.slice = $1))
+$$;
+COMMENT ON FUNCTION outbox.has_webhook_events IS 'Internal. Whether a webhook may still need an event of the slice.';
+
+-- TRUNCATE ignores snapshots, and pg_dump locks the log only when it comes to read it. So the keeper first releases a slice,
+-- and truncates it only when every snapshot sees that release. It releases a slice as early as it can, even within the
+-- retention, so that a long dump seldom delays a truncation.
+CREATE OR REPLACE FUNCTION outbox.may_release(slice smallint) RETURNS boolean
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT NOT EXISTS (SELECT FROM outbox.unsettled_in($1)) AND NOT outbox.has_webhook_events($1) OR outbox.reasons_to_keep($1) = '{}'
+$$;
+COMMENT ON FUNCTION outbox.may_release IS 'Internal. Whether a dump that begins now can do without this full slice.';
+
+-- A relay that is newer than the release may have started in the past, and have needed the slice since.
+CREATE OR REPLACE FUNCTION outbox.is_released(slice smallint) RETURNS boolean
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM outbox.slice AS s
+                    WHERE s.slice = $1
+                      AND released_by @> ARRAY(SELECT relay_id FROM outbox.relay WHERE NOT (unused AND outbox.is_dormant(relay_id))))
+$$;
+COMMENT ON FUNCTION outbox.is_released IS 'Internal. Whether the slice was released, and by all of today''s relays.';
+
+-- Only a client's transaction that has written nothing can be a dump. Its start is unknown without track_activities, and its
+-- xmin alone would be too cautious, because any long writer holds back that of all new snapshots.
+CREATE OR REPLACE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
+    LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+    AS $$
+    SELECT coalesce(nullif(outbox.reasons_to_keep($1), '{}'), ARRAY(
+           SELECT 'process ' || a.pid
+             FROM outbox.slice AS s, pg_stat_activity AS a
+            WHERE s.slice = $1 AND s.released_at IS NOT NULL AND (outbox.log_size() > outbox.max_retained('{}')) IS NOT TRUE
+              AND a.datname = current_database() AND a.pid <> pg_backend_pid()
+              AND coalesce(a.backend_type = 'client backend', true) AND a.backend_xid IS NULL
+              AND coalesce(a.xact_start <= s.released_at, true) AND age(a.backend_xmin) >= age(s.xmin)
+            ORDER BY a.pid))
+    $$;
 COMMENT ON FUNCTION outbox.kept_by IS
-    'Internal. Returns the reasons why a full slice cannot be truncated. If there are none, the keeper truncates it as soon as '
-    'no transaction holds a lock on it.';
+    'Internal. Returns the reasons why a full slice cannot be truncated. If there are none, the keeper releases it, and truncates '
+    'it as soon as no transaction holds a lock on it.';
 
 -- The view looks for sessions whose locks would delay a truncation only if nothing else keeps the slice.
 CREATE OR REPLACE VIEW outbox.slices AS

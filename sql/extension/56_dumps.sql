@@ -25,6 +25,27 @@ $$;
 COMMENT ON FUNCTION outbox.unsettled_ids IS
     'Internal. Returns each event of the log that some relays have not settled, and those relays.';
 
+-- The keeper cannot see the snapshots of a standby, and overrides those of its own server above max_retained. The snapshot
+-- then has the slice's former file in pg_class. So it has after VACUUM FULL, but that keeps the rows.
+CREATE OR REPLACE FUNCTION outbox.require_whole_log() RETURNS void
+    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    lost CONSTANT smallint := (
+        SELECT min(s.slice) FROM outbox.slice AS s JOIN pg_class AS c ON c.oid = format('outbox.event_%s', s.slice)::regclass
+         WHERE (s.writing OR s.until IS NOT NULL) AND c.relfilenode <> pg_relation_filenode(c.oid)
+           AND NOT EXISTS (SELECT FROM outbox.event AS e WHERE e.slice = s.slice) AND NOT outbox.is_released(s.slice));
+BEGIN
+    IF lost IS NOT NULL THEN
+        RAISE serialization_failure USING MESSAGE = format('slice %s of the event log was truncated during the dump', lost),
+              DETAIL = 'The dump would lack events that were undelivered when it began.',
+              HINT = CASE WHEN pg_is_in_recovery() THEN 'Dump the primary, or call pg_wal_replay_pause() on this standby for the dump.'
+                          ELSE 'Repeat the dump. If the log exceeds outbox_relay.max_retained, raise that first.' END;
+    END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox.require_whole_log IS
+    'Internal. Raises serialization_failure if a slice that the caller''s snapshot needs has been truncated.';
+
 -- This cannot be a view, because pg_dump refuses to read views.
 --
 -- A dump can go on for hours, and its locks on the log would block every truncation. Rolling the block back releases them, and
@@ -38,6 +59,7 @@ BEGIN
            LATERAL (SELECT ROW(id, u.relay_ids, event_id, event_type, entity_type, entity_id, ordering_key, payload, workspace_id,
                                project_id, initiator_id, initiator_type, schema_version, headers, created_at)::outbox.carried_event
                       FROM outbox.event AS e WHERE e.id = u.id OFFSET 0) AS whole (carried);
+    PERFORM outbox.require_whole_log();
     RAISE SQLSTATE 'OB000';
 EXCEPTION WHEN SQLSTATE 'OB000' THEN
     RETURN;

@@ -114,6 +114,7 @@ CREATE TABLE outbox.carried_event (
     headers        jsonb,
     created_at     timestamptz NOT NULL
 );
+ALTER TABLE outbox.slice ADD released_by integer[], ADD released_at timestamptz;
 
 -- Dumps now include this table, so a restore may write to it.
 CREATE OR REPLACE TRIGGER skip_replicated_row BEFORE INSERT OR UPDATE OR DELETE ON outbox.capture_failure

@@ -37,9 +37,10 @@ void keep_last_records(int slice)
     pg::query("INSERT INTO outbox.progress"
               " SELECT (jsonb_populate_record(last.record, jsonb_build_object('slice', w.slice))).*"
               "   FROM outbox.slice AS w, outbox.relay AS r CROSS JOIN generate_series(0, r.lanes - 1) AS l (lane)"
-              "  CROSS JOIN LATERAL (SELECT p AS record, slice FROM outbox.progress AS p"
+              "  CROSS JOIN LATERAL (SELECT p AS record, seq FROM outbox.progress AS p"
               "                       WHERE relay_id = r.relay_id AND lane = l.lane ORDER BY seq DESC LIMIT 1) AS last"
-              "  WHERE w.writing AND last.slice = $1::smallint"
+              "  WHERE w.writing AND EXISTS (SELECT FROM outbox.progress WHERE slice = $1::smallint"
+              "                                 AND relay_id = r.relay_id AND lane = l.lane AND seq = last.seq)"
               " ON CONFLICT DO NOTHING", // an earlier attempt may have done it
               {std::to_string(slice)});
 }
@@ -75,7 +76,7 @@ void repair_ring()
     // A slice without its row may hold events, so it counts as full.
     pg::query("INSERT INTO outbox.slice (slice, until) SELECT i, clock_timestamp() FROM generate_series(0, 7) AS i"
               " WHERE i NOT IN (SELECT slice FROM outbox.slice)");
-    if (pg::change("UPDATE outbox.slice SET writing = true, until = NULL"
+    if (pg::change("UPDATE outbox.slice SET writing = true, until = NULL, released_by = NULL, released_at = NULL"
                    " WHERE slice = 0 AND NOT EXISTS (SELECT FROM outbox.slice WHERE writing)",
                    {}) == 0)
         return;
@@ -101,11 +102,51 @@ Turn turn_ring()
     return Turn::done;
 }
 
+std::vector<int> slices_to_release()
+{
+    pg::query("UPDATE outbox.slice SET released_by = NULL, released_at = NULL"
+              " WHERE CASE WHEN released_by IS NOT NULL"
+              "            THEN NOT (outbox.is_released(slice) AND outbox.may_release(slice)) END");
+    std::vector<int> slices;
+    for (const pg::Row &row :
+         pg::query("SELECT slice FROM outbox.slice"
+                   " WHERE CASE WHEN until IS NOT NULL AND released_at IS NULL THEN outbox.may_release(slice) END"
+                   " ORDER BY until"))
+        slices.push_back(std::stoi(row.front().value()));
+    return slices;
+}
+
+bool release_slice(int slice)
+{
+    // The ring has turned, so no new writer comes. The next statement thus sees all that the slice will ever hold.
+    if (!pg::query("SELECT FROM pg_locks WHERE relation IN ($1::regclass, $2::regclass) AND mode = 'RowExclusiveLock'"
+                   "   AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
+                   "   AND pid IS DISTINCT FROM pg_backend_pid()",
+                   {"outbox." + name_of("event", slice), "outbox." + name_of("progress", slice)})
+             .empty())
+        return false;
+    if (pg::change("UPDATE outbox.slice"
+                   "   SET released_by = ARRAY(SELECT relay_id FROM outbox.relay"
+                   "                            WHERE NOT (unused AND outbox.is_dormant(relay_id)))"
+                   " WHERE slice = $1::smallint AND until IS NOT NULL AND outbox.may_release($1::smallint)",
+                   {std::to_string(slice)}) == 0)
+        return false;
+    keep_last_records(slice);
+    return true;
+}
+
+void store_release_time(int slice)
+{
+    pg::query("UPDATE outbox.slice SET released_at = clock_timestamp() WHERE slice = $1::smallint",
+              {std::to_string(slice)});
+}
+
 std::vector<int> truncatable_slices()
 {
     std::vector<int> slices;
-    for (const pg::Row &row : pg::query("SELECT slice FROM outbox.slice"
-                                        " WHERE until IS NOT NULL AND outbox.kept_by(slice) = '{}' ORDER BY until"))
+    for (const pg::Row &row :
+         pg::query("SELECT slice FROM outbox.slice"
+                   " WHERE released_at IS NOT NULL AND outbox.kept_by(slice) = '{}' ORDER BY until"))
         slices.push_back(std::stoi(row.front().value()));
     return slices;
 }
@@ -130,6 +171,7 @@ bool claim_slice(int slice, const SliceLook &before)
     pg::query("LOCK TABLE outbox.event, outbox.progress IN ACCESS SHARE MODE");
     if (pg::query("SELECT FROM outbox.slice"
                   " WHERE slice = $1::smallint AND until IS NOT NULL AND outbox.kept_by(slice) = '{}'"
+                  "   AND released_at IS NOT NULL AND outbox.is_released(slice)"
                   "   AND NOT EXISTS (SELECT FROM outbox.unsettled_in(slice) WHERE relay_id <> ALL ($2::integer[]))",
                   {std::to_string(slice), before.unsettled})
             .empty())
@@ -154,7 +196,7 @@ void truncate_slice(int slice)
               "   SET highest_id = greatest(highest_id, (SELECT max(id) FROM outbox." +
                   name_of("event", slice) +
                   ")),"
-                  "       truncated_until = until, until = NULL"
+                  "       truncated_until = until, until = NULL, released_by = NULL, released_at = NULL"
                   " WHERE slice = $1::smallint",
               {std::to_string(slice)});
     pg::query("DELETE FROM outbox.archiving WHERE slice = $1::smallint", {std::to_string(slice)});

@@ -20,7 +20,17 @@ enum class Turn {
 };
 Turn turn_ring();
 
-// Full slices that nothing keeps, the oldest first.
+// A slice is released before it is truncated, for the sake of dumps: see outbox.may_release().
+//
+// Takes back the releases that no longer hold, and returns the full slices that can be released, the oldest first.
+std::vector<int> slices_to_release();
+// False: it is needed after all, or a transaction still writes to it. Otherwise a snapshot that sees this transaction
+// needs neither the slice's events nor its progress records.
+bool release_slice(int slice);
+// Must run in a later transaction, so that every snapshot from after the stored time sees the release.
+void store_release_time(int slice);
+
+// Released slices that nothing keeps, the oldest first.
 std::vector<int> truncatable_slices();
 
 // What was known of a slice that nothing kept, before it is locked.

@@ -145,6 +145,7 @@ void Housekeeping::keep()
             obstacle = std::current_exception();
         }
     };
+    step([&] { release(); });
     truncate(); // it passes over locked slices itself
     step([&] { worker::with_disk_reserve(worker::DiskNeed::truncation, [&] { turn(); }); });
     worker::refill_disk_reserve();
@@ -178,11 +179,31 @@ void Housekeeping::turn()
     });
 }
 
+void Housekeeping::release()
+{
+    has_locked_slice_ = false;
+    worker::with_disk_reserve(worker::DiskNeed::truncation, [&] {
+        std::vector<int> slices;
+        in_transaction("looking for slices to release", [&] { slices = log::slices_to_release(); });
+        for (const int slice : slices)
+            has_locked_slice_ |= !release(slice);
+    });
+}
+
+// Whatever else a dump needs of the slice must be copied out of it in the first transaction.
+bool Housekeeping::release(int slice)
+{
+    bool is_released = false;
+    in_transaction("releasing a slice", [&] { is_released = log::release_slice(slice); });
+    if (is_released)
+        in_transaction("storing the time of a release", [&] { log::store_release_time(slice); });
+    return is_released;
+}
+
 void Housekeeping::truncate()
 {
     std::vector<int> slices;
     in_transaction("looking for slices to truncate", [&] { slices = log::truncatable_slices(); });
-    has_locked_slice_ = false;
     for (const int slice : slices) {
         const std::string is_locked = "locked slice " + std::to_string(slice);
         if (worker::notes::find(is_locked)) {

@@ -19,6 +19,8 @@ class Housekeeping {
     using Clock = std::chrono::steady_clock;
 
     void turn();
+    void release();
+    static bool release(int slice);
     void truncate();
     void truncate(int slice);
     void archive();

@@ -54,7 +54,9 @@ CREATE TABLE outbox.slice (
     since           timestamptz NOT NULL DEFAULT now(),
     until           timestamptz CHECK (until IS NULL OR NOT writing),
     highest_id      bigint      NOT NULL DEFAULT 0,
-    truncated_until timestamptz
+    truncated_until timestamptz,
+    released_by     integer[],
+    released_at     timestamptz
 );
 CREATE UNIQUE INDEX slice_writing ON outbox.slice (writing) WHERE writing;
 INSERT INTO outbox.slice (slice, writing) SELECT i, i = 0 FROM generate_series(0, 7) AS i;
@@ -65,6 +67,9 @@ COMMENT ON COLUMN outbox.slice.highest_id IS
     'The highest id at the last truncation, kept so that IDs never go backward. 0 if the slice was never truncated.';
 COMMENT ON COLUMN outbox.slice.truncated_until IS
     'The value of until at the last truncation. Null if the slice was never truncated.';
+COMMENT ON COLUMN outbox.slice.released_by IS
+    'The relays that existed when the keeper found that no dump needs this full slice any more. Null until then.';
+COMMENT ON COLUMN outbox.slice.released_at IS 'A time after released_by was committed. Every later snapshot sees that column.';
 
 CREATE TABLE outbox.emitted (
     event_id uuid   PRIMARY KEY,

@@ -51,7 +51,8 @@ std::vector<Progress> load_records(int relay_id, int lane, std::int64_t seq, std
 {
     std::vector<Progress> records;
     for (const pg::Row &row :
-         pg::query(RECORDS " AND seq >= $3::bigint ORDER BY seq LIMIT $4::bigint",
+         pg::query("SELECT DISTINCT ON (seq) * FROM (" RECORDS
+                   " AND seq >= $3::bigint) AS copies ORDER BY seq LIMIT $4::bigint",
                    {std::to_string(relay_id), std::to_string(lane), std::to_string(seq), std::to_string(count)}))
         records.push_back(progress_of(row));
     return records;

@@ -1,9 +1,10 @@
 """A full dump has every undelivered event, and each destination gets its own after the resume."""
 
 import json
+import subprocess
 import time
 import uuid
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 
@@ -96,6 +97,26 @@ def restore(make_server):
         return copy
 
     return into_new_server
+
+
+@contextmanager
+def stalled_dump(pg):
+    """pg_dump has its snapshot, but has not read the log, because nobody reads its output. Yields its backend's pid, and a
+    function that lets it finish and returns the file."""
+    def finish():
+        output, errors = process.communicate(timeout=120)
+        if process.returncode != 0:
+            raise RuntimeError(errors.decode())
+        path.write_bytes(output)
+        return path
+
+    path = pg.directory / "stalled"
+    with subprocess.Popen([pg.bin / "pg_dump", "-Fc", "-Z0", pg.dsn()], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        try:
+            (pid,), = wait_until(lambda: pg.execute("SELECT pid FROM pg_stat_activity WHERE query ^@ 'COPY a.first'"))
+            yield pid, finish
+        finally:
+            process.kill()
 
 
 class EveryKind:
@@ -247,3 +268,75 @@ def test_a_capture_failure_can_be_reconciled_after_a_restore(pg, restore):
     copy = restore(dump(pg))
     copy.execute("UPDATE divisor SET d = 1; SELECT outbox.reconcile('t')")
     assert copy.execute("SELECT event_type, entity_id FROM outbox.event") == [("t.created", "1")]
+
+
+def release_first_slice(pg):
+    """It is full because of its size, and stays for its retention."""
+    pg.set(outbox_relay__retention="1min", outbox_relay__retention_size="1MB")
+    pg.execute("""SELECT outbox.emit('t', jsonb_build_object('n', 1, 'fill', jsonb_agg(md5)), 'thing', '1')
+                    FROM a.first WHERE md5 < '4'; UPDATE item SET n = 1 WHERE id = 1""")
+    consume(pg)
+    wait_until(lambda: pg.execute("SELECT 1 FROM outbox.slice WHERE released_at IS NOT NULL"), 20)
+
+
+def wait_empty_log(pg):
+    wait_until(lambda: not pg.execute("SELECT 1 FROM outbox.event LIMIT 1"), 20, "the log is empty")
+
+
+def test_a_stalled_dump_keeps_the_slices_that_it_needs(pg, restore):
+    pg.set(outbox_relay__retention="1s")
+    change(pg)
+    consume(pg)
+    change(pg)
+    with stalled_dump(pg) as (pid, finish):
+        consume(pg)
+        wait_until(lambda: pg.execute("SELECT 1 FROM outbox.slices WHERE kept_by = ARRAY[%s]", (f"process {pid}",)), 20)
+        copy = restore(finish())
+    wait_empty_log(pg)
+    resume(copy, "c")
+    assert consumed(copy) == changes(pg)
+
+
+def test_a_dump_keeps_no_slice_that_was_released_before_it_and_still_has_the_positions(pg, restore):
+    release_first_slice(pg)
+    with stalled_dump(pg) as (_, finish), pg.connect(autocommit=False) as has_read_the_log:
+        has_read_the_log.execute("SELECT count(*) FROM outbox.events_to_carry()")
+        pg.set(outbox_relay__retention="1s")
+        wait_empty_log(pg)
+        copy = restore(finish())
+    resume(copy, "c")
+    assert consumed(copy) == changes(pg)
+
+
+def test_a_new_relay_takes_a_release_back(pg):
+    release_first_slice(pg)
+    with pg.frozen(*pg.pids("outbox_relay keeper", "postgres")):
+        pg.execute("""SELECT outbox.create_relay('new', '{"consumer": "app", "start": "beginning"}')""")
+        assert pg.value("SELECT outbox.is_released(0::smallint)") is False
+        assert pg.value("SELECT count(*) FROM outbox.events_to_carry()") == 1
+    wait_until(lambda: not pg.execute("SELECT 1 FROM outbox.slice WHERE slice = 0 AND released_at IS NOT NULL"), 20)
+
+
+def test_a_dump_fails_if_max_retained_takes_a_slice_from_it(pg):
+    change(pg)
+    with stalled_dump(pg) as (_, finish):
+        pg.execute("SELECT count(outbox.emit('t', to_jsonb(md5))) FROM a.first WHERE md5 < '8'")
+        pg.set(outbox_relay__retention="1s", outbox_relay__max_retained="1MB")
+        wait_empty_log(pg)
+        with pytest.raises(RuntimeError, match="was truncated during the dump"):
+            finish()
+
+
+def test_a_dump_of_a_standby_fails_instead_of_having_a_gap(pg, make_server):
+    change(pg)
+    standby = make_server()
+    standby.base_backup(pg)
+    standby.start_standby(pg)
+    assert standby.run_client("pg_dump", "-t", "outbox.carried_event").count("\tthing\t") == KEYS
+    pg.set(autovacuum="off", outbox_relay__retention="1s")
+    standby.set(hot_standby_feedback="on")
+    with stalled_dump(standby) as (_, finish):
+        consume(pg)
+        wait_empty_log(standby)
+        with pytest.raises(RuntimeError, match="was truncated during the dump"):
+            finish()
