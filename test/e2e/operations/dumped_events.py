@@ -1,15 +1,19 @@
 """A full dump has every undelivered event, and each destination gets its own after the resume."""
 
+import getpass
 import json
 import subprocess
+import threading
 import time
 import uuid
 from contextlib import closing, contextmanager
+from pathlib import Path
 
 import pytest
 
-from harness import clients, handlers
+from harness import clients, handlers, processes
 from harness.consumer import read_queue
+from harness.postgres import Postgres
 from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
@@ -22,6 +26,7 @@ ITEMS = f"""
     CREATE TABLE item AS SELECT id, 0 AS n FROM generate_series(1, {KEYS}) AS id"""
 CHANGE = """WITH changed AS (UPDATE item SET n = n + 1 WHERE id BETWEEN %s AND %s RETURNING *)
             SELECT outbox.emit('t', jsonb_build_object('n', n), 'thing', id::text) FROM changed"""
+TRUNCATIONS = "SELECT max(truncated_until) FROM outbox.slice"
 
 
 def change(pg, times=1):
@@ -340,3 +345,93 @@ def test_a_dump_of_a_standby_fails_instead_of_having_a_gap(pg, make_server):
         wait_empty_log(standby)
         with pytest.raises(RuntimeError, match="was truncated during the dump"):
             finish()
+
+
+@contextmanager
+def load(pg):
+    """Four writers whose transactions overlap, and the consumer's client."""
+    def write(first):
+        with pg.connect(autocommit=False) as session:
+            while not stop.is_set():
+                session.execute(CHANGE, (first, first + KEYS // 4 - 1))
+                time.sleep(0.02)
+                session.commit()
+
+    def read():
+        while not stop.wait(0.3):
+            consume(pg)
+
+    stop = threading.Event()
+    threads = [threading.Thread(target=write, args=(first,)) for first in range(1, KEYS, KEYS // 4)]
+    threads.append(threading.Thread(target=read))
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("stall", [0, 8])
+def test_a_dump_under_load_has_an_event_for_every_change(every_kind, restore, broker, note, stall):
+    """What the original sends after the dump's snapshot is thrown away. It must not make up for a gap."""
+    pg, kinds = every_kind
+    pg.set(outbox_relay__retention="2s")
+    with load(pg):
+        wait_until(lambda: pg.value(TRUNCATIONS), 30, "slices are being truncated")
+        pause(pg, *kinds.QUEUES, "outbox.webhooks")
+        kinds.arrivals()
+        before = len(kinds.receiver.requests)
+        time.sleep(1)
+        with stalled_dump(pg) as (pid, finish):
+            pg.execute("SELECT outbox.resume_destination('relay', name) FROM outbox.relay WHERE paused")
+            time.sleep(stall)
+            kept = pg.value("SELECT count(*) FROM outbox.slices WHERE kept_by = ARRAY[%s]", (f"process {pid}",))
+            path = finish()
+    pg.stop()
+    del kinds.receiver.requests[before:]
+    for queue in kinds.QUEUES:
+        read_queue(broker, queue, ())
+    copy = restore(path, outbox_relay__amqp_url=broker.url())
+    note(f"{kinds.check(copy)}; the dump kept {kept} slices")
+    assert kept > 0 or not stall
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not Path("/usr/bin/pg_upgradecluster").exists(), reason="needs Debian's postgresql-common")
+def test_pg_upgradecluster_carries_the_events_over(make_server, pg_config, broker, receiver, note):
+    """The clusters are in a private directory, and pg_ctl starts the build that has the extension."""
+    def run(*command, **options):
+        environment = processes.environment(PG_CLUSTER_CONF_ROOT=str(root))
+        return processes.run([str(part) for part in command], 300, env=environment, **options)
+
+    spare = make_server()
+    root, version = spare.directory, (spare.data / "PG_VERSION").read_text(encoding="ascii").strip()
+    if not Path(f"/usr/lib/postgresql/{version}/bin/initdb").exists():
+        pytest.skip("needs Debian's package of this PostgreSQL")
+    if (user.pw_name if (user := processes.server_user()) else getpass.getuser()) != "postgres":
+        pytest.skip("the clusters' superuser must be postgres")
+    pg = Postgres(root, pg_config)
+    pg.log = root / "new.log"
+    settings = pg.settings | {"outbox_relay.amqp_url": broker.url(), "outbox_relay.webhook_allowed_networks": "127.0.0.1/32"}
+    run("pg_createcluster", version, "old", "-d", root / "old", "-s", root, "-l", root / "old.log", "-p", pg.port,
+        "--", "-A", "trust")
+    with open(root / version / "old" / "postgresql.conf", "a", encoding="utf-8") as conf:
+        conf.writelines(f"{name} = '{value}'\n" for name, value in settings.items())
+    (root / version / "old" / "pg_ctl.conf").write_text(f"pg_ctl_options = '-p {pg.bin / 'postgres'}'\n", encoding="utf-8")
+    try:
+        run("pg_ctlcluster", version, "old", "start")
+        with closing(EveryKind(pg.install(), broker, receiver)) as kinds:
+            fall_behind(pg)
+            log_id = pg.value("SELECT log_id FROM outbox.installation")
+            output = run("pg_upgradecluster", "-v", version, "--rename=new", f"--logfile={pg.log}", version, "old",
+                         root / "new").stdout
+            assert "error" not in output.lower(), output
+            assert pg.value("SELECT log_id FROM outbox.installation") != log_id
+            note(kinds.check(pg))
+    finally:
+        for cluster in ("old", "new"):
+            run("pg_ctlcluster", version, cluster, "stop", "-m", "immediate", check=False)
