@@ -32,9 +32,8 @@ CREATE OR REPLACE VIEW outbox.overflow AS
 COMMENT ON VIEW outbox.overflow IS 'The events that webhooks still need, and that the log may no longer have.';
 
 -- A chunk has about 64 kB, and only events that the same webhooks need. So it is freed as a whole when they have passed it.
--- A dump calls this too.
 CREATE OR REPLACE FUNCTION outbox.overflow_of(first_id bigint, last_id bigint) RETURNS SETOF outbox.webhook_overflow
-    LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off AS $$
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off AS $$
     WITH missing AS (
         SELECT id, array_agg(DISTINCT webhook_id) FILTER (WHERE webhook_id IS NOT NULL) AS webhook_ids
           FROM (SELECT id, webhook_id FROM outbox.webhook_needs($1, $2)

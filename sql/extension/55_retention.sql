@@ -105,7 +105,9 @@ COMMENT ON FUNCTION outbox.reasons_to_keep IS 'Internal. The part of outbox.kept
 
 CREATE OR REPLACE FUNCTION outbox.has_webhook_events(slice smallint) RETURNS boolean
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM outbox.webhook_deferred WHERE lowest_id <= (SELECT max(id) FROM outbox.event AS e WHERE e.slice = $1))
+    SELECT EXISTS (SELECT FROM outbox.webhook_deferred WHERE lowest_id <= last_id AND highest_id >= first_id)
+        OR EXISTS (SELECT FROM outbox.webhook_delivery WHERE event_number BETWEEN first_id AND last_id)
+      FROM (SELECT min(id), max(id) FROM outbox.event AS e WHERE e.slice = $1) AS ids (first_id, last_id)
 $$;
 COMMENT ON FUNCTION outbox.has_webhook_events IS 'Internal. Whether a webhook may still need an event of the slice.';
 

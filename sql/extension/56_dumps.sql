@@ -33,7 +33,8 @@ DECLARE
     lost CONSTANT smallint := (
         SELECT min(s.slice) FROM outbox.slice AS s JOIN pg_class AS c ON c.oid = format('outbox.event_%s', s.slice)::regclass
          WHERE (s.writing OR s.until IS NOT NULL) AND c.relfilenode <> pg_relation_filenode(c.oid)
-           AND NOT EXISTS (SELECT FROM outbox.event AS e WHERE e.slice = s.slice) AND NOT outbox.is_released(s.slice));
+           AND NOT EXISTS (SELECT FROM outbox.event AS e WHERE e.slice = s.slice)
+           AND NOT (s.released_at IS NOT NULL AND outbox.is_released(s.slice)));
 BEGIN
     IF lost IS NOT NULL THEN
         RAISE serialization_failure USING MESSAGE = format('slice %s of the event log was truncated during the dump', lost),
@@ -67,6 +68,20 @@ END
 $$;
 COMMENT ON FUNCTION outbox.events_to_carry IS
     'Internal. Returns the undelivered events of the log, which pg_dump writes as rows of outbox.carried_event.';
+
+-- It releases its locks in the same way.
+CREATE OR REPLACE FUNCTION outbox.overflow_to_carry() RETURNS SETOF outbox.webhook_overflow
+    LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY SELECT * FROM outbox.overflow_of(0, 9223372036854775806);
+    PERFORM outbox.require_whole_log();
+    RAISE SQLSTATE 'OB000';
+EXCEPTION WHEN SQLSTATE 'OB000' THEN
+    RETURN;
+END
+$$;
+COMMENT ON FUNCTION outbox.overflow_to_carry IS
+    'Internal. Returns the events that the backlogs of webhooks have in the log, which pg_dump writes as rows of outbox.webhook_overflow.';
 
 CREATE OR REPLACE FUNCTION outbox.append_carried(event outbox.carried_event) RETURNS bigint
     LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp

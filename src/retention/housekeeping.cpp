@@ -190,14 +190,15 @@ void Housekeeping::release()
     });
 }
 
-// Whatever else a dump needs of the slice must be copied out of it in the first transaction.
+// Whatever else a dump needs of the slice must be copied out of it before the time is stored.
 bool Housekeeping::release(int slice)
 {
     bool is_released = false;
     in_transaction("releasing a slice", [&] { is_released = log::release_slice(slice); });
-    if (is_released)
-        in_transaction("storing the time of a release", [&] { log::store_release_time(slice); });
-    return is_released;
+    if (!is_released || !retention::copy_to_overflow(slice))
+        return false;
+    in_transaction("storing the time of a release", [&] { log::store_release_time(slice); });
+    return true;
 }
 
 void Housekeeping::truncate()
@@ -230,7 +231,7 @@ void Housekeeping::truncate(int slice)
         if (look && look->unsettled != "{}")
             losses = losses_in(slice); // before it is locked, for to count takes a while
     });
-    if (!look || !retention::copy_to_overflow(slice))
+    if (!look)
         return;
     bool truncated = false;
     in_transaction("truncating a slice", [&] {

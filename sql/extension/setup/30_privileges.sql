@@ -37,8 +37,8 @@ BEGIN
             EXECUTE format('GRANT SELECT ON %s TO pg_monitor', object.identity);
         ELSIF object.identity = 'outbox.scheduled' THEN
             GRANT SELECT (deliver_at) ON outbox.scheduled TO pg_monitor;
-        ELSIF object.name = 'events_to_carry' THEN
-            GRANT EXECUTE ON FUNCTION outbox.events_to_carry TO pg_read_all_data;
+        ELSIF object.name IN ('events_to_carry', 'overflow_to_carry') THEN
+            EXECUTE format('GRANT EXECUTE ON ROUTINE %s TO pg_read_all_data', object.identity);
         END IF;
     END LOOP;
 END

@@ -12,7 +12,8 @@ BEGIN
         SELECT c.oid, attnum, attname FROM pg_class AS c JOIN pg_attribute ON attrelid = c.oid
          WHERE coalesce(pg_partition_root(c.oid), c.oid) = ANY ('{
                    outbox.event, outbox.parked, outbox.scheduled_event, outbox.capture_failure, outbox.inbox_parked, outbox.job,
-                   outbox.webhook_delivery, outbox.webhook_attempt, outbox.pull_dead, outbox.pull_problem, outbox.archiving}'::regclass[])
+                   outbox.webhook_delivery, outbox.webhook_attempt, outbox.pull_dead, outbox.pull_problem, outbox.archiving,
+                   outbox.carried_event}'::regclass[])
            AND atttypid = ANY ('{text, jsonb, bytea}'::regtype[]) AND attstattarget IS DISTINCT FROM 0
            AND attname NOT IN ('state', 'reason', 'effect', 'event_type', 'entity_type', 'message_id')
     LOOP

@@ -79,7 +79,7 @@ std::int64_t highest_truncated()
     return highest;
 }
 
-EventId highest_in_table(const char *name)
+EventId highest_in_table(const char *name, const char *column = "id")
 {
     const Oid oid = pg::table_oid(name);
     if (!OidIsValid(oid) || !ConditionalLockRelationOid(oid, AccessShareLock))
@@ -89,7 +89,7 @@ EventId highest_in_table(const char *name)
         UnlockRelationOid(oid, AccessShareLock);
         return {0};
     }
-    const std::int64_t highest = highest_indexed(table, "id");
+    const std::int64_t highest = highest_indexed(table, column);
     table_close(table, AccessShareLock);
     return {highest};
 }
@@ -98,8 +98,8 @@ EventId highest_in_table(const char *name)
 
 EventId highest_restored_id()
 {
-    return std::max(
-        {highest_in_table("parked"), highest_in_table("carried_event"), highest_in_table("capture_failure")});
+    return std::max({highest_in_table("parked"), highest_in_table("carried_event"), highest_in_table("capture_failure"),
+                     highest_in_table("webhook_overflow", "highest_id")});
 }
 
 EventId highest_logged_id(Oid event)

@@ -44,7 +44,7 @@ struct Delivery {
     std::int64_t key = 0; // an unordered event has a key to itself
     std::shared_ptr<const Content> content;
     std::int64_t event = 0;                       // its ID in the log; 0 for a stored row that has only its body
-    std::int64_t page = 0;                        // of the webhook's list, while the ID stands for the delivery there
+    std::optional<std::int64_t> page{};           // of the webhook's list, while the ID stands for the delivery there
     std::string context{};                        // event_context.hpp
     std::shared_ptr<const MirrorChange> change{}; // null unless the webhook is a mirror
     int attempts = 0;
@@ -104,7 +104,7 @@ struct State {
     WallTime outage_since{};            // when a second key failed, without a success since the first
     std::int64_t filtered = 0;          // skipped by the transform
     std::int64_t deferred = 0;          // events in the list that are no deliveries yet
-    std::int64_t next_page = 1;         // of the list; not a column
+    std::int64_t next_page = 0;         // of the list; not a column
     std::vector<std::int64_t> policy{}; // as it was loaded; Endpoint::policy is the current one
     WallTime held_at{};                 // when it met an event that its options withhold
 };

@@ -189,10 +189,10 @@ void Scheduler::add(Delivery delivery, WallTime now)
         delivery.queued_at = now; // the results of a transform inherit it
     note_if_promising(endpoint, delivery);
     endpoint.wanted_events = std::max(endpoint.wanted_events - 1, 0);
-    if (delivery.page != 0) {
+    if (delivery.page) {
         --state.deferred;
         delivery.listed = true;
-        endpoint.read_page = delivery.page;
+        endpoint.read_page = *delivery.page;
     } else if (delivery.event != 0) {
         delivery.page = append_to_list(endpoint, delivery.event);
     }
@@ -396,7 +396,7 @@ Delivery &Scheduler::put(Endpoint &endpoint, Position before, Delivery delivery)
 {
     bytes_ += size_of(delivery);
     unrecorded_ += delivery.is_unrecorded() ? 1 : 0;
-    endpoint.in_pages += delivery.page != 0 ? 1 : 0;
+    endpoint.in_pages += delivery.page ? 1 : 0;
     endpoint.truncations += delivery.has_effect(Effect::truncate) ? 1 : 0;
     return *endpoint.queue.insert(before, std::move(delivery));
 }
@@ -407,7 +407,7 @@ Delivery Scheduler::take(Endpoint &endpoint, Position position)
     endpoint.queue.erase(position);
     bytes_ -= size_of(delivery);
     unrecorded_ -= delivery.is_unrecorded() ? 1 : 0;
-    endpoint.in_pages -= delivery.page != 0 ? 1 : 0;
+    endpoint.in_pages -= delivery.page ? 1 : 0;
     remove_from_list(delivery);
     endpoint.truncations -= delivery.has_effect(Effect::truncate) ? 1 : 0;
     return delivery;
@@ -434,7 +434,7 @@ void Scheduler::store_up_to(Endpoint &endpoint, std::int64_t id)
     for (Delivery &delivery : endpoint.queue) {
         if (delivery.stored || delivery.id > id)
             continue;
-        endpoint.in_pages -= delivery.page != 0 ? 1 : 0;
+        endpoint.in_pages -= delivery.page ? 1 : 0;
         remove_from_list(delivery);
         delivery.stored = true;
         changes_.inserted.push_back(delivery);
@@ -457,7 +457,7 @@ Changes Scheduler::take_changes()
     std::ranges::for_each(changes_.inserted, note_row);
     for (const WebhookId id : changes_.touched)
         for (Delivery &delivery : endpoints_.at(id).queue) {
-            delivery.listed = delivery.page != 0;
+            delivery.listed = delivery.page.has_value();
             if (delivery.is_unrecorded())
                 note_row(delivery);
         }

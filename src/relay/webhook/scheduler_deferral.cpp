@@ -83,10 +83,11 @@ std::int64_t Scheduler::append_to_list(Endpoint &endpoint, std::int64_t event)
 
 void Scheduler::remove_from_list(Delivery &delivery)
 {
-    if (delivery.page == 0)
+    if (!delivery.page)
         return;
     changes_.touched.insert(delivery.webhook);
-    changes_.removed[{delivery.webhook, std::exchange(delivery.page, 0)}].push_back(delivery.event);
+    changes_.removed[{delivery.webhook, *delivery.page}].push_back(delivery.event);
+    delivery.page.reset();
 }
 
 // An ID that has come and gone since the last checkpoint is not written. A page has the time of its first event, so it

@@ -94,7 +94,7 @@ def test_each_restore_pauses_once_and_a_standby_never(pg, make_server, receiver)
 def test_the_resume_delivers_a_tenants_long_backlog_and_keeps_the_report_of_a_loss(brokerless, make_server, receiver):
     brokerless.execute("""SELECT outbox.create_relay('app', '{"consumer": "postgres", "event_types": "none"}');
                           UPDATE outbox.relay SET lost_at = now() WHERE name = 'app'""")
-    create_webhook(brokerless, receiver, "w", workspace_id=7, max_backlog=10)
+    create_webhook(brokerless, receiver, "w", workspace_id=7)
     copy = backup_of(brokerless, make_server, outbox_relay__retention="1s").start()
     copy.execute("SELECT outbox.emit('t', '{}', workspace_id => '7') FROM generate_series(1, 150)")
     wait_until(lambda: copy.execute("SELECT 1 FROM outbox.slices WHERE state <> 'writing' AND size > 0 AND kept_by <> '{}'"))

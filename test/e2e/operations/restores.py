@@ -110,20 +110,21 @@ def test_a_copy_keeps_its_events_out_of_the_archive_until_it_is_told(start_insta
     assert run("SELECT 1 FROM outbox.problems() WHERE problem = 'archive fails'") == []
 
 
-def test_the_resume_after_a_dump_warns_of_nothing_and_keeps_the_report_of_a_loss(brokerless, make_server, receiver):
+def test_the_resume_after_a_dump_without_the_events_of_a_backlog_reports_their_loss(brokerless, make_server, receiver):
     def health():
         return copy.execute("SELECT problem FROM outbox.problems()")
 
-    create_webhook(brokerless, receiver, "w", max_backlog=5)
+    create_webhook(brokerless, receiver, "w")
     brokerless.execute("SELECT outbox.pause_destination('webhook', 'w')")
     emit(brokerless, 20)
-    wait_webhook(brokerless, "w", "deferred = 15")
+    wait_webhook(brokerless, "w", "deferred = 20")
     copy = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
     copy.run_client("pg_restore", "--exit-on-error", "-d", "postgres", dump(brokerless))
+    copy.execute("DELETE FROM outbox.webhook_overflow")     # which the dump of an earlier release lacks
     with copy.connect() as session:
         warnings = warnings_of(session)
         session.execute("SELECT outbox.resume_destination('webhook', 'w')")
-        wait_webhook(copy, "w", "(delivered, dropped) = (5, 15)")
+        wait_webhook(copy, "w", "(backlog, delivered, dropped) = (0, 0, 20)")
         assert (warnings, health()) == ([], [("webhook overflow",)])
     copy.execute("SELECT outbox.resume_destination('webhook', 'w')")
     wait_until(lambda: health() == [])
