@@ -37,7 +37,7 @@ BY_HAND = """
       echo "outbox_relay.amqp_url = 'amqp://user:password@broker:5672/vhost'" >> postgresql.conf
       (restart the server)
       psql -c "CREATE EXTENSION outbox_relay" \\
-           -c "SELECT outbox.declare_queue('default', 'events', jsonb_build_object('message_ttl', 0, 'max_length', 1000000))" \\
+           -c "SELECT outbox.declare_queue('default', 'events', jsonb_build_object('max_length', 1000000))" \\
            -c "SELECT outbox.track('your_table')"
   docs/tutorial/getting-started.md goes through it step by step.
 """

@@ -92,10 +92,13 @@ COMMENT ON FUNCTION outbox.declare_queue IS
     'Declares a durable queue and its dead-letter queue on the relay''s broker. Takes effect immediately and is idempotent. See '
     'docs/reference/functions.md.';
 
+-- A queue with a TTL says 'expiry' instead of 'dead letters'. The row of its dead-letter queue then shows that it has one.
 CREATE OR REPLACE FUNCTION outbox.declared_queues(relay_id integer, watched text) RETURNS SETOF text
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT queue FROM (SELECT DISTINCT ON (queue) * FROM outbox.declared_queue WHERE relay_id = $1 ORDER BY queue, declared_at DESC) AS q
-     WHERE watched = $2 ORDER BY queue
+    WITH newest AS (SELECT DISTINCT ON (queue) * FROM outbox.declared_queue WHERE relay_id = $1 ORDER BY queue, declared_at DESC)
+    SELECT queue FROM newest
+     WHERE watched = $2 OR $2 = 'dead letters' AND watched = 'expiry' AND queue || '.dlq' IN (SELECT queue FROM newest)
+     ORDER BY queue
 $$;
 COMMENT ON FUNCTION outbox.declared_queues IS 'Internal. The queues of the relay whose newest row in outbox.declared_queue says so.';
 

@@ -178,8 +178,10 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
     SELECT 'relay', name, NULL, 'degraded', 'working', 'broker may lose events', NULL, oldest, events, true, risk
       FROM relays, LATERAL (SELECT outbox.broker_risk(relay_id, lane) FROM generate_series(0, lanes - 1) AS lane
                             UNION ALL
-                            SELECT format('queue "%s" deletes messages after an hour: it has the default message_ttl, and no dead letters', queue)
-                              FROM outbox.declared_queues(relay_id, 'expiry') AS queue
+                            SELECT 'messages expire ' || string_agg(format('in queue "%s" after %s', queue, ttl), ', ' ORDER BY queue)
+                              FROM outbox.declared_queues(relay_id, 'expiry') AS queue,
+                                   LATERAL (SELECT CASE WHEN queue LIKE '%.dlq' THEN '7 days' ELSE 'an hour' END) AS old_default (ttl)
+                            HAVING count(*) > 0
                             ORDER BY 1 DESC LIMIT 1) AS r (risk)
      WHERE risk <> '' AND may_page
     UNION ALL

@@ -60,7 +60,7 @@ def test_the_steps_to_enlarge_a_full_queue_lose_nothing(stage, work, script):
     pg = stage.pg
     steps = section("how-to/relays.md", "## Change a queue").replace("\n   ", "\n")
     pause, resume = (sql.replace("billing", work) for _, sql in blocks(steps))
-    pg.execute("""SELECT outbox.declare_queue('default', 'work', '{"message_ttl": 0, "max_length": 10}')""")
+    pg.execute("""SELECT outbox.declare_queue('default', 'work', '{"max_length": 10}')""")
     sent, received = [], set()
     wait_until(lambda: sent.extend(emit(pg, 10, "order.paid")) or pg.value("SELECT refused > 0 FROM outbox.stats()"))
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState) as refused:

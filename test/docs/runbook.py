@@ -251,6 +251,7 @@ def queue_expires(stage):
     def declare(**options):
         stage.pg.execute("SELECT outbox.declare_queue('default', 'expiring', %s)", (json.dumps({"dead_letters": False} | options),))
 
+    declare(message_ttl=3_600_000)      # the default of 1.6
     declare()
     yield
     declare(message_ttl=3_600_000)

@@ -43,6 +43,22 @@ def test_the_printed_transaction_keeps_each_destination(make_server, command, re
     assert pg.execute(WAITING) == pg.execute(WAITING, dbname="restored") == []
 
 
+def test_the_defaults_that_lose_events_or_their_order_are_listed(make_server, command):
+    pg = make_server()
+    releases.install_catalog(pg.start(), releases.LATEST)
+    command.use(pg)
+
+    def listed(check):
+        result, = command.json("upgrade", "--check", code=7)
+        return [(item["object"], item["advice"]) for item in result["items"] if item["check"] == check]
+
+    pg.execute("""INSERT INTO outbox.relay (relay_id, name, options, log_id)
+                  SELECT 7, 'shop', '{}', log_id FROM outbox.installation;
+                  INSERT INTO outbox.declared_queue (relay_id, queue, watched)
+                  VALUES (7, 'a', 'dead letters'), (7, 'b', 'expiry'), (7, 'c', 'expiry'), (7, 'c', 'nothing')""")
+    assert [name for name, _ in listed("queues")] == ['queue "a" of relay "shop"', 'queue "b" of relay "shop"']
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["update", "dump"])
 def test_the_destinations_and_the_backlog_of_1_6_wait(make_server, command, receiver, way):

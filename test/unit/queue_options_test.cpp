@@ -33,7 +33,7 @@ RelayOptions on(const std::string &exchange, const std::string &type)
     return relay;
 }
 
-TEST(QueueOptionsTest, WithoutAnyItIsAQuorumQueueOfAnHourWithDeadLettersOfAWeek)
+TEST(QueueOptionsTest, WithoutAnyItIsAQuorumQueueWithDeadLettersAndNothingExpires)
 {
     const transport::Declarations made = declare_options("search", {}, {});
     ASSERT_EQ(made.exchanges.size(), 1U);
@@ -41,9 +41,9 @@ TEST(QueueOptionsTest, WithoutAnyItIsAQuorumQueueOfAnHourWithDeadLettersOfAWeek)
     EXPECT_EQ(made.exchanges[0].type, "fanout");
     EXPECT_EQ(json_of(made),
               "{\"search.dlq\":{\"exchange\":\"search.dlx\",\"binding_keys\":[\"\"],\"arguments\":"
-              "{\"x-queue-type\":\"quorum\",\"x-message-ttl\":604800000,\"x-delivery-limit\":2147483647}},"
+              "{\"x-queue-type\":\"quorum\",\"x-delivery-limit\":2147483647}},"
               "\"search\":{\"exchange\":\"outbox\",\"binding_keys\":[\"#\"],\"arguments\":"
-              "{\"x-queue-type\":\"quorum\",\"x-overflow\":\"reject-publish\",\"x-message-ttl\":3600000,"
+              "{\"x-queue-type\":\"quorum\",\"x-overflow\":\"reject-publish\","
               "\"x-dead-letter-exchange\":\"search.dlx\",\"x-dead-letter-strategy\":\"at-least-once\"}}}");
 }
 

@@ -68,27 +68,8 @@ pg::Error refused(const transport::Refused &error)
     }
 }
 
-void declare_at(const transport::Target &target, const transport::Endpoint &endpoint,
-                transport::Declarations &declarations)
-{
-    try {
-        return transport::declare(target, endpoint, declarations);
-    } catch (const transport::Error &error) {
-        const std::string_view words = error.what();
-        if (words.find("queue \"" + declarations.queues.front().name + "\"") == words.npos ||
-            words.find("'x-delivery-limit'") == words.npos || !remove_delivery_limit(declarations))
-            throw;
-    }
-    transport::declare(target, endpoint, declarations);
-    pg::call([] {
-        ereport(NOTICE, errmsg("the dead-letter queue exists without a delivery limit of its own"),
-                errdetail("RabbitMQ 4 deletes a message from it after 20 requeues."),
-                errhint("Set a high delivery-limit for the dead-letter queue with a policy."));
-    });
-}
-
 // Asks the first of the hosts that answers.
-void declare(RelayBroker broker, transport::Declarations &declarations)
+transport::Declarations declare(RelayBroker broker, const transport::Declarations &declarations)
 {
     transport::Target &target = broker.target;
     read_credentials(broker.credentials, std::chrono::steady_clock::now() + target.connect_timeout, &target.url);
@@ -98,7 +79,7 @@ void declare(RelayBroker broker, transport::Declarations &declarations)
     for (transport::Endpoint &endpoint : target.url.endpoints) {
         endpoint.first_address = address;
         try {
-            return declare_at(target, endpoint, declarations);
+            return transport::declare(target, endpoint, declarations);
         } catch (const transport::Refused &error) {
             throw refused(error);
         } catch (const transport::Error &error) {
@@ -145,7 +126,7 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
         ensure_default_relay();
     const RelayOptions of_relay = parse_options(load_options(find_relay(relay)));
     const std::vector<Option> given = options_of("SELECT jsonb_strip_nulls($1::jsonb) AS options", options);
-    transport::Declarations declarations = declare_options(pg::utf8(queue), of_relay, given);
+    const transport::Declarations wanted = declare_options(pg::utf8(queue), of_relay, given);
     if (of_relay.kind != RelayKind::broker)
         throw OptionError("relay \"" + relay + "\" does not publish to a broker",
                           "Name the relay whose events the queue should receive.");
@@ -157,17 +138,20 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
         throw pg::Error("no broker is set", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                         "Set outbox_relay.amqp_url and reload, or give the relay a server.");
     broker->target.connection_name = "outbox_relay " + pg::utf8(relay);
-    declare(std::move(*broker), declarations);
+    const transport::Declarations declared = declare(std::move(*broker), wanted);
     const auto on_unroutable = of_relay.on_unroutable.value_or(static_cast<OnUnroutable>(pg::settings::on_unroutable));
-    for (const QueueNotice &notice : queue_notices(queue, of_relay, given, on_unroutable))
+    for (const QueueNotice &notice : queue_notices(queue, of_relay, given, declared, on_unroutable))
         pg::call([&] {
             ereport(NOTICE, errmsg("%s", notice.message.c_str()), errdetail("%s", notice.detail.c_str()),
                     errhint("%s", notice.hint.c_str()));
         });
     warn_of_split_keys(of_relay);
-    remember_queue(relay, queue, what_to_watch(given));
+    const Watched watched = what_to_watch(given, declared);
+    remember_queue(relay, queue, watched.queue);
+    if (watched.dead_letter_queue != nullptr)
+        remember_queue(relay, queue + ".dlq", watched.dead_letter_queue);
     retry_unroutable(relay);
-    return json_of(declarations);
+    return json_of(declared);
 }
 
 } // namespace

@@ -16,9 +16,12 @@ namespace outbox::relay {
 namespace {
 
 constexpr std::size_t longest_name = 255 - std::string_view(".dlx").size(); // bytes
-constexpr std::int64_t hour = 3'600'000;                                    // milliseconds
-constexpr std::int64_t day = 24 * hour;
 
+// The milliseconds that a queue and its dead-letter queue got before 2.0, if the call named none.
+constexpr std::int64_t old_message_ttl = 3'600'000;
+constexpr std::int64_t old_dead_letter_ttl = old_message_ttl * 24 * 7;
+
+constexpr const char *ttl_argument = "x-message-ttl";
 constexpr const char *delivery_limit_argument = "x-delivery-limit";
 
 constexpr std::array<std::string_view, 2> type_names{"quorum", "classic"};
@@ -27,8 +30,8 @@ constexpr std::array<std::string_view, 2> overflow_names{"reject-publish", "drop
 struct QueueOptions {
     std::string type = "quorum";
     std::optional<std::vector<std::string>> binding_keys;
-    std::int64_t message_ttl = hour; // these three: 0, none
-    std::int64_t dead_letter_ttl = 7 * day;
+    std::optional<std::int64_t> message_ttl; // these three: 0, none
+    std::optional<std::int64_t> dead_letter_ttl;
     int max_length = 0;
     std::string overflow = "reject-publish";
     bool dead_letters = true;
@@ -100,9 +103,9 @@ constexpr KnownOption<QueueOptions> queue_options[] = {
     {"type", "string", set_type},
 };
 
-bool sets_ttl(const std::vector<Option> &options)
+bool has_argument(const transport::QueueDeclaration &queue, std::string_view name)
 {
-    return std::ranges::count(options, "message_ttl", &Option::key) > 0;
+    return std::ranges::any_of(queue.arguments, [&](const auto &argument) { return argument.first == name; });
 }
 
 // A consistent-hash exchange reads a binding key as the queue's share of the routing keys.
@@ -166,6 +169,25 @@ void limit_deliveries(transport::QueueDeclaration &queue, int limit)
     queue.arguments.emplace_back(delivery_limit_argument, std::int64_t{limit > 0 ? limit : INT_MAX});
 }
 
+// A queue's arguments cannot be changed, so a repeated call must accept the defaults with which it once made the queue:
+// a TTL, and the broker's delivery limit. Call this last, because the alternatives copy the other arguments.
+void set_limits(transport::QueueDeclaration &queue, std::optional<std::int64_t> ttl, std::int64_t old_ttl,
+                bool lifts_delivery_limit)
+{
+    if (ttl > 0)
+        queue.arguments.emplace_back(ttl_argument, *ttl);
+    const auto accept_old_ttl = [&] {
+        if (!ttl)
+            queue.alternatives.emplace_back(queue.arguments).emplace_back(ttl_argument, old_ttl);
+    };
+    accept_old_ttl();
+    if (lifts_delivery_limit) {
+        queue.alternatives.push_back(queue.arguments);
+        limit_deliveries(queue, 0);
+        accept_old_ttl();
+    }
+}
+
 void append_json_value(std::string &json, const transport::HeaderValue &value)
 {
     std::visit(
@@ -197,48 +219,41 @@ transport::Declarations declare_options(const std::string &queue, const RelayOpt
                                      .arguments = {{"x-queue-type", parsed.type}, {"x-overflow", parsed.overflow}},
                                      .exchange = relay.exchange,
                                      .binding_keys = binding_keys(parsed, relay)};
-    if (parsed.message_ttl > 0)
-        main.arguments.emplace_back("x-message-ttl", parsed.message_ttl);
     if (parsed.max_length > 0)
         main.arguments.emplace_back("x-max-length", std::int64_t{parsed.max_length});
     if (parsed.delivery_limit)
         limit_deliveries(main, *parsed.delivery_limit);
-    if (!parsed.dead_letters)
+    if (!parsed.dead_letters) {
+        set_limits(main, parsed.message_ttl, old_message_ttl, parsed.type == "quorum" && !parsed.delivery_limit);
         return {.exchanges = {}, .queues = {std::move(main)}};
+    }
 
     const std::string exchange = queue + ".dlx";
     transport::QueueDeclaration dead{.name = queue + ".dlq",
                                      .arguments = {{"x-queue-type", parsed.type}},
                                      .exchange = exchange,
                                      .binding_keys = {""}};
-    if (parsed.dead_letter_ttl > 0)
-        dead.arguments.emplace_back("x-message-ttl", parsed.dead_letter_ttl);
-    if (parsed.type == "quorum")
-        limit_deliveries(dead, 0);
+    set_limits(dead, parsed.dead_letter_ttl, old_dead_letter_ttl, parsed.type == "quorum");
     main.arguments.emplace_back("x-dead-letter-exchange", exchange);
     // The broker keeps a dead letter until the other queue has confirmed it; it can do so only in this case.
     if (parsed.type == "quorum" && parsed.overflow == "reject-publish")
         main.arguments.emplace_back("x-dead-letter-strategy", "at-least-once");
+    set_limits(main, parsed.message_ttl, old_message_ttl, false);
     return {.exchanges = {{exchange, "fanout"}}, .queues = {std::move(dead), std::move(main)}};
 }
 
 std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOptions &relay,
-                                       const std::vector<Option> &options, OnUnroutable on_unroutable)
+                                       const std::vector<Option> &options, const transport::Declarations &declared,
+                                       OnUnroutable on_unroutable)
 {
     QueueOptions parsed;
     set_options(queue_options, options, parsed);
-    const std::string how_to_change = how_to_change_a_queue;
     std::vector<QueueNotice> notices;
-    if (parsed.declare && !sets_ttl(options))
+    if (parsed.declare && parsed.type == "quorum" && !has_argument(declared.queues.front(), delivery_limit_argument))
         notices.push_back(
-            {"messages that wait in queue \"" + queue + "\" for an hour are " +
-                 (parsed.dead_letters ? "moved to \"" + queue + ".dlq\"" : "deleted"),
-             "That is the default of the option \"message_ttl\", and a queue's arguments cannot be changed.",
-             "To keep them, the queue needs \"message_ttl\": 0 and a \"max_length\". " + how_to_change});
-    if (parsed.declare && parsed.type == "quorum" && !parsed.dead_letters && !parsed.delivery_limit)
-        notices.push_back({"RabbitMQ 4 deletes a message from queue \"" + queue + "\" after 20 redeliveries",
-                           "A consumer that crashes uses one for each message that it has prefetched.",
-                           "To keep them, the queue needs dead letters or \"delivery_limit\": 0. " + how_to_change});
+            {"queue \"" + queue + (parsed.dead_letters ? ".dlq" : "") + "\" exists without a delivery limit of its own",
+             "RabbitMQ 4 deletes a message from it after 20 requeues.",
+             "Set a high delivery-limit for that queue with a policy."});
     if (!parsed.declare)
         notices.push_back(
             {"the settings of queue \"" + queue + "\" are not checked",
@@ -264,19 +279,18 @@ std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOpti
     return notices;
 }
 
-const char *what_to_watch(const std::vector<Option> &options)
+Watched what_to_watch(const std::vector<Option> &options, const transport::Declarations &declared)
 {
     QueueOptions parsed;
     set_options(queue_options, options, parsed);
     if (!parsed.declare)
-        return nullptr;
-    return parsed.dead_letters ? "dead letters" : sets_ttl(options) ? "nothing" : "expiry";
-}
-
-bool remove_delivery_limit(transport::Declarations &declarations)
-{
-    const auto is_limit = [](const auto &argument) { return argument.first == delivery_limit_argument; };
-    return declarations.queues.size() > 1 && std::erase_if(declarations.queues.front().arguments, is_limit) > 0;
+        return {};
+    const bool expires = !parsed.message_ttl && has_argument(declared.queues.back(), ttl_argument);
+    if (!parsed.dead_letters)
+        return {.queue = expires ? "expiry" : "nothing"};
+    const bool dead_letters_expire = !parsed.dead_letter_ttl && has_argument(declared.queues.front(), ttl_argument);
+    return {.queue = expires ? "expiry" : "dead letters",
+            .dead_letter_queue = dead_letters_expire ? "expiry" : "nothing"};
 }
 
 std::string json_of(const transport::Declarations &declarations)

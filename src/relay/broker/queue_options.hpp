@@ -3,7 +3,7 @@
 //
 //   NAME        bound to the relay's exchange; expired and rejected messages go to
 //   NAME.dlx    a fanout exchange, and from there to
-//   NAME.dlq    where they are kept for longer
+//   NAME.dlq    where they are kept
 #pragma once
 
 #include "relay/message/options.hpp"
@@ -28,17 +28,21 @@ struct QueueNotice {
     std::string detail;
     std::string hint;
 };
-// What the caller may not expect of such a queue. Requires options that declare_options() has accepted.
+// What the caller may not expect of such a queue. Requires options that declare_options() has accepted, and the queues
+// as the broker has them.
 std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOptions &relay,
-                                       const std::vector<Option> &options, OnUnroutable on_unroutable);
+                                       const std::vector<Option> &options, const transport::Declarations &declared,
+                                       OnUnroutable on_unroutable);
 
-// The value for outbox.declared_queue.watched, with the same requirement. Null if the options only bind the queue.
-const char *what_to_watch(const std::vector<Option> &options);
+// Values for outbox.declared_queue.watched. "expiry" means a TTL that the options do not ask for.
+struct Watched {
+    const char *queue = nullptr;             // null if the options only bind it
+    const char *dead_letter_queue = nullptr; // null if they declare none
+};
+// It has the same requirements.
+Watched what_to_watch(const std::vector<Option> &options, const transport::Declarations &declared);
 
 // The queues as a JSON object, each under its name with its exchange, binding keys and arguments.
 std::string json_of(const transport::Declarations &declarations);
-
-// For a dead-letter queue that version 1.0 declared without this argument. False: there was none to remove.
-bool remove_delivery_limit(transport::Declarations &declarations);
 
 } // namespace outbox::relay

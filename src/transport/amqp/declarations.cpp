@@ -17,14 +17,14 @@ class Declaring {
 
     // The main queue can get messages as soon as it exists, so it can never be deleted again. It is therefore created
     // last, when the arguments of the existing queues and the permissions to bind it have been checked.
-    void declare(const Declarations &declarations)
+    void declare(Declarations &declarations)
     {
         std::set<std::string> missing;
-        for (const QueueDeclaration &queue : declarations.queues) {
+        for (QueueDeclaration &queue : declarations.queues) {
             if (queue.is_only_bound)
                 continue;
             if (finds([&] { declare_queue(queue, true); }))
-                declare_queue(queue);
+                match_existing(queue);
             else
                 missing.insert(queue.name);
         }
@@ -70,15 +70,34 @@ class Declaring {
     }
 
     // Whether the broker has found the queue that the request is about.
-    bool finds(const std::function<void()> &request)
+    bool finds(const std::function<void()> &request) { return passes(AMQP_NOT_FOUND, request); }
+
+    // False if the broker refuses the request with this code.
+    bool passes(std::uint16_t refusal, const std::function<void()> &request)
     try {
         request();
         return true;
     } catch (const Refused &refused) {
-        if (refused.reply_code() != AMQP_NOT_FOUND)
+        if (refused.reply_code() != refusal)
             throw;
         reopen_channel(stream_, deadline_);
         return false;
+    }
+
+    // AMQP cannot ask for a queue's arguments. It only refuses a declaration that has others.
+    void match_existing(QueueDeclaration &queue)
+    try {
+        declare_queue(queue);
+    } catch (const Refused &refused) {
+        if (refused.reply_code() != AMQP_PRECONDITION_FAILED || queue.alternatives.empty())
+            throw;
+        reopen_channel(stream_, deadline_);
+        for (const QueueArguments &arguments : queue.alternatives) {
+            queue.arguments = arguments;
+            if (passes(AMQP_PRECONDITION_FAILED, [&] { declare_queue(queue); }))
+                return;
+        }
+        throw;
     }
 
     void declare_exchange(const ExchangeDeclaration &exchange)
@@ -114,7 +133,7 @@ class Declaring {
 
 } // namespace
 
-void declare(const Target &target, const Endpoint &endpoint, const Declarations &declarations)
+Declarations declare(const Target &target, const Endpoint &endpoint, Declarations declarations)
 {
     const Clock::time_point deadline = Clock::now() + target.connect_timeout;
     const OpenSession session = open_session(target, endpoint);
@@ -126,6 +145,7 @@ void declare(const Target &target, const Endpoint &endpoint, const Declarations 
         throw;
     }
     session.stream->close(0, time_left(deadline));
+    return declarations;
 }
 
 } // namespace outbox::transport

@@ -16,9 +16,12 @@ struct ExchangeDeclaration {
     std::string type;
 };
 
+using QueueArguments = std::vector<std::pair<std::string, HeaderValue>>; // in the broker's terms: x-message-ttl ...
+
 struct QueueDeclaration {
     std::string name;
-    std::vector<std::pair<std::string, HeaderValue>> arguments; // in the broker's terms: x-message-ttl ...
+    QueueArguments arguments;
+    std::vector<QueueArguments> alternatives; // an existing queue may have one of these instead
     std::string exchange;
     std::vector<std::string> binding_keys; // to that exchange; none: it is not bound
     bool is_only_bound = false;            // another program declares it
@@ -32,6 +35,7 @@ struct Declarations {
 // Declares them, all durable, and binds the queues, within the target's connect_timeout. What is there already as it is
 // described stays as it is. The target's own exchange is checked, or declared, first. Throws Error. If the broker
 // refuses a step, that is Refused, and what this call has created is deleted again, unless the last queue exists.
-void declare(const Target &target, const Endpoint &endpoint, const Declarations &declarations);
+// Returns the declarations with the arguments that the queues have.
+Declarations declare(const Target &target, const Endpoint &endpoint, Declarations declarations);
 
 } // namespace outbox::transport

@@ -35,10 +35,8 @@ def declare(stage, queue="search", options="{}", relay="default"):
 def test_events_arrive_in_a_declared_queue_and_what_a_consumer_rejects_goes_to_the_other(stage, queues):
     declared = declare(stage)
     assert declare(stage) == declared
-    assert declared["search"]["arguments"]["x-message-ttl"] == 3_600_000
-    assert declared["search.dlq"]["arguments"]["x-message-ttl"] == 7 * 24 * 3_600_000
-    assert {name: found[:2] for name, found in queues().items()} == {
-        "search": ["true", "quorum"], "search.dlq": ["true", "quorum"]}
+    assert {name: (durable, kind, "ttl" in arguments) for name, (durable, kind, arguments) in queues().items()} == {
+        "search": ("true", "quorum", False), "search.dlq": ("true", "quorum", False)}
 
     stage.write(20)
     stage.wait_settled()
@@ -51,6 +49,43 @@ def test_events_arrive_in_a_declared_queue_and_what_a_consumer_rejects_goes_to_t
     assert dead == rejected
     assert method.routing_key == "item.created"
     assert len(read_queue(stage.broker, "search", timeout=10, expected=[])) == 19
+
+
+@pytest.mark.server(bound=False)
+def test_the_old_call_works_on_the_queues_that_it_has_made_and_health_reports_their_ttl(stage, queues, publish):
+    def ttls(**options):
+        declared = declare(stage, options=json.dumps(options))
+        return [declared[name]["arguments"].get("x-message-ttl") for name in ("search", "search.dlq")]
+
+    def reported(problem="broker may lose events"):
+        return [detail for detail, in stage.pg.execute("SELECT detail FROM outbox.problems() WHERE problem = %s", (problem,))]
+
+    hour, week = 3_600_000, 604_800_000
+    declare(stage, options=json.dumps({"message_ttl": hour, "dead_letter_ttl": week}))      # the defaults of 1.6
+    assert reported() == []
+    assert ttls() == [hour, week]
+    assert reported() == ['messages expire in queue "search" after an hour, in queue "search.dlq" after 7 days']
+    publish({}, "search.dlq")
+    stage.write(1)
+    wait_until(lambda: reported("dead letters in broker") == ['1 in queue "search.dlq"'], 20)
+    for options in {"message_ttl": 0}, {"dead_letter_ttl": 0}, {"max_length": 5}:
+        with pytest.raises(errors.ObjectNotInPrerequisiteState, match="inequivalent arg"):
+            ttls(**options)
+
+    stage.broker.delete(queues=["search"])
+    assert ttls() == [None, week]
+    assert reported() == ['messages expire in queue "search.dlq" after 7 days']
+    stage.broker.delete(queues=["search.dlq"])
+    assert ttls() == [None, None]
+    assert reported() == []
+
+
+@pytest.mark.server(bound=False)
+def test_without_dead_letters_only_an_existing_queue_has_the_brokers_delivery_limit(stage, queues):
+    old = {"x-queue-type": "quorum", "x-overflow": "reject-publish"}
+    stage.broker.declare("audit", **old)
+    assert declare(stage, "audit", '{"dead_letters": false}')["audit"]["arguments"] == old
+    assert declare(stage, "search", '{"dead_letters": false}')["search"]["arguments"] == old | {"x-delivery-limit": 2**31 - 1}
 
 
 @pytest.mark.server(bound=False)

@@ -103,24 +103,21 @@ def test_a_filter_leaves_dead_events_alone_also_when_they_are_resent(stage):
     wait_until(lambda: stage.broker.depth(stage.queue) == 1)
 
 
-def test_declare_queue_states_which_events_the_queue_misses_or_loses(stage):
+def test_declare_queue_states_which_events_the_queue_misses(stage):
     def said(**options):
         found = notices(stage.pg, "postgres", "SELECT outbox.declare_queue('default', %s, %s)",
                         (stage.queue, json.dumps({"type": "classic", "dead_letters": False, **options})))
         stage.broker.delete(queues=[stage.queue, f"{stage.queue}.dlq"], exchanges=[f"{stage.queue}.dlx"])
         return found
 
-    assert said(message_ttl=0) == said(message_ttl="1h", binding_keys=["a", "#"]) == []
-    (expiry,) = said(dead_letters=True)
-    assert 'an hour are moved to "everything.dlq"' in expiry.message and '"message_ttl": 0' in expiry.hint
-    assert "an hour are deleted" in said()[0].message
-    (partial,) = said(message_ttl=0, binding_keys="#.deleted")
+    assert said() == said(dead_letters=True) == said(message_ttl="1h", binding_keys=["a", "#"]) == []
+    (partial,) = said(binding_keys="#.deleted")
     assert names_both_cures(partial.hint)
     alter(stage, '{"on_unroutable": "discard"}')
-    assert said(message_ttl=0, binding_keys="#.deleted") == []
-    assert "cannot exclude" in said(message_ttl=0, binding_keys=["#", "!a.b"])[0].message
+    assert said(binding_keys="#.deleted") == []
+    assert "cannot exclude" in said(binding_keys=["#", "!a.b"])[0].message
     alter(stage, '{"event_types": "*.deleted"}')
-    assert "pass the relay's filter" in said(message_ttl=0, binding_keys="orders.*")[0].message
+    assert "pass the relay's filter" in said(binding_keys="orders.*")[0].message
 
 
 # The relay cannot see any of these: its option exchange_type only says how to create a missing exchange.

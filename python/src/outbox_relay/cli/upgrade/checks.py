@@ -156,6 +156,11 @@ EXCHANGE = """
        AND NOT EXISTS (SELECT FROM outbox.relay WHERE name = 'default' AND (
                options ?| '{exchange, task, server, handler, consumer}' OR relay_id IN (SELECT relay_id FROM outbox.progress)))
     HAVING count(*) > 0"""
+QUEUES = """
+    SELECT format('queue "%%s" of relay "%%s"', queue, name),
+           CASE watched WHEN 'expiry' THEN 'it deletes messages after an hour'
+                        ELSE 'it or its dead-letter queue may have a TTL' END, NULL
+      FROM jsonb_to_recordset(%(queues)s::jsonb) AS q (name text, queue text, watched text) WHERE watched <> 'nothing'"""
 
 # These concern the SQL edition too.
 OF_RULES = (
@@ -192,6 +197,9 @@ CHECKS = (
     Check("2.0", "exchange",
           "This relay has delivered nothing, and names no exchange. The call below lets it share the exchange. In a test "
           "database, remove that call.", EXCHANGE),
+    Check("2.0", "queues",
+          "2.0 gives a new queue no TTL by default, but these keep theirs. After the update, repeat your calls of declare_queue(), "
+          'so that health reports each TTL. If messages should expire, name "message_ttl" or "dead_letter_ttl".', QUEUES),
     Check("2.0", "dependent objects",
           "These objects depend on a routine that 2.0 removes. The update fails until you change or drop them.", DEPENDENTS),
     Check("2.0", "routines",
@@ -263,10 +271,19 @@ def destinations_in(connection: Connection) -> list[Row]:
         kind=table["relname"])]
 
 
+def queues_in(connection: Connection) -> list[Row]:
+    if not query(connection, "SELECT 1 WHERE to_regclass('outbox.declared_queue') IS NOT NULL"):
+        return []
+    return query(connection, """SELECT DISTINCT ON (name, queue) name, queue, watched
+                                  FROM outbox.declared_queue JOIN outbox.relay USING (relay_id)
+                                 ORDER BY name, queue, declared_at DESC""")
+
+
 def items_of(checks: Iterable[Check], connection: Connection, jobs: list[Row], jobs_error: str | None) -> list[Row]:
     shared = ", ".join(f"{name} AS ({sql})" for name, sql in SHARED.items())
     values = {"removed": json.dumps(REMOVED), "jobs": json.dumps(jobs, ensure_ascii=False), "jobs_error": jobs_error,
-              "rules": rules.as_json(connection), "destinations": json.dumps(destinations_in(connection), ensure_ascii=False)}
+              "rules": rules.as_json(connection), "destinations": json.dumps(destinations_in(connection), ensure_ascii=False),
+              "queues": json.dumps(queues_in(connection), ensure_ascii=False)}
     return [{"check": check.name} | item for check in checks for item in query(
         connection, f"WITH {shared} SELECT * FROM ({check.query}) AS item (object, advice, keep) ORDER BY 1, 2", **values)]
 
