@@ -133,6 +133,13 @@ CREATE OR REPLACE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SE
      WHERE NOT pg_is_in_recovery() AND current_setting('outbox_relay.restore_mark') <> '-1'
        AND NOT EXISTS (SELECT FROM outbox.workers() WHERE kind = 'keeper' AND NOT failed)
     UNION ALL
+    -- `setting` is the limit that applies, and `reset_val` the given text.
+    SELECT 'degraded', 'setting ignored', NULL, NULL,
+           string_agg(format('%s = %s needs a unit, and deletes nothing', name, reset_val), '; ' ORDER BY name)
+      FROM pg_settings
+     WHERE name IN ('outbox_relay.max_retained', 'outbox_relay.dead_retention') AND setting = '0' AND reset_val ~ '[1-9]'
+    HAVING count(*) > 0
+    UNION ALL
     -- Short waits are normal while workers take turns.
     SELECT CASE WHEN max(waited) > max_delay THEN 'failing' ELSE 'degraded' END, 'no worker slot', NULL, NULL,
            format('%s of the workers, such as %s, waited for up to %s: set max_worker_processes to at least %s',
@@ -142,7 +149,7 @@ CREATE OR REPLACE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SE
     HAVING count(*) > 0
 $$;
 COMMENT ON FUNCTION outbox.worker_problems IS
-    'Internal. The part of outbox.problems() that concerns the keeper and worker slots.';
+    'Internal. The part of outbox.problems() that concerns the keeper, its settings and worker slots.';
 
 CREATE OR REPLACE FUNCTION outbox.pull_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$

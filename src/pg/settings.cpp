@@ -11,6 +11,7 @@
 extern "C" {
 #include "access/parallel.h"
 #include "datatype/timestamp.h"
+#include "tcop/pquery.h"
 #include "utils/guc.h"
 #include "utils/varlena.h"
 }
@@ -57,7 +58,6 @@ int on_dead;
 int log_format;
 int retention;
 int retention_size;
-int max_retained;
 int dead_retention;
 int archive_timeout;
 int clock_offset;
@@ -87,6 +87,8 @@ const char *real_mask_salt = "";
 const char *real_webhook_proxy = "";
 bool was_amqp_url_given;
 int given_max_lanes;
+char *given_max_retained;
+char *given_dead_retention;
 FormCheck is_network_list;
 UrlCheck find_url_problem;
 FormCheck has_traceparent_form;
@@ -282,16 +284,58 @@ void define_refusal_settings()
                   &on_dead, dead_choices);
 }
 
+// Two limits delete undelivered events, and a bare number would be kilobytes or seconds, which nobody means. They are
+// strings, because the hooks of an integer never see its unit. SHOW has the limit that applies, as SQL reads it there,
+// and pg_settings.reset_val has the given text, for outbox.health().
+int limit_of(const char *text, int unit)
+{
+    int limit = 0;
+    const bool is_bare = parse_int(text, &limit, 0, nullptr);
+    return !is_bare && parse_int(text, &limit, unit, nullptr) ? limit : 0;
+}
+
+// A file or the command line may have a bare number. If that were refused, a reload would keep the previous limit, and
+// only the server's log would tell.
+template <int Unit>
+bool check_limit(char **new_value, void **, GucSource)
+{
+    const bool is_alter_system = ActivePortal != nullptr && ActivePortal->commandTag == CMDTAG_ALTER_SYSTEM;
+    int number = 0;
+    if (parse_int(*new_value, &number, Unit, nullptr) && number >= 0 &&
+        (!is_alter_system || number == limit_of(*new_value, Unit)))
+        return true;
+    GUC_check_errhint("Use a number with a unit, such as '%s', or 0 for no limit.",
+                      Unit == GUC_UNIT_KB ? "60GB" : "7d");
+    return false;
+}
+
+// In a form that pg_size_bytes() reads, which not every spelling of a setting is.
+const char *show_max_retained()
+{
+    constexpr int gigabyte = 1024 * 1024;
+    const int size = limit_of(given_max_retained, GUC_UNIT_KB);
+    if (size == 0)
+        return "0";
+    if (size % gigabyte == 0)
+        return psprintf("%dGB", size / gigabyte);
+    return size % 1024 == 0 ? psprintf("%dMB", size / 1024) : psprintf("%dkB", size);
+}
+
 void define_retention_settings()
 {
     define_int("outbox_relay.retention", "Sets how long settled events are kept in the log.", &retention,
                2 * SECS_PER_DAY, 1, INT_MAX, GUC_UNIT_S);
     define_int("outbox_relay.retention_size", "Sets the log size above which settled events are removed early.",
                &retention_size, 10 * 1024 * 1024, 1024, INT_MAX, GUC_UNIT_KB);
-    define_int("outbox_relay.max_retained", "Sets the log size above which unsettled events are discarded.",
-               &max_retained, 0, 0, INT_MAX, GUC_UNIT_KB);
-    define_int("outbox_relay.dead_retention", "Sets how long dead events are kept.", &dead_retention, 0, 0, INT_MAX,
-               GUC_UNIT_S);
+    DefineCustomStringVariable("outbox_relay.max_retained",
+                               "Sets the log size above which unsettled events are discarded.",
+                               "Any value but 0 needs a unit.", &given_max_retained, "0", PGC_SIGHUP, 0,
+                               check_limit<GUC_UNIT_KB>, nullptr, show_max_retained);
+    DefineCustomStringVariable(
+        "outbox_relay.dead_retention", "Sets how long dead events are kept.", "Any value but 0 needs a unit.",
+        &given_dead_retention, "0", PGC_SIGHUP, 0, check_limit<GUC_UNIT_S>,
+        [](const char *text, void *) { dead_retention = limit_of(text, GUC_UNIT_S); },
+        []() -> const char * { return dead_retention > 0 ? given_dead_retention : "0"; });
     define_int("outbox_relay.archive_timeout", "Sets the maximum time to wait for the archive to make progress.",
                &archive_timeout, 600, 0, INT_MAX / 1000, GUC_UNIT_S);
 }

@@ -75,7 +75,6 @@ extern int on_dead;
 extern int log_format;      // a value of relay::LogFormat
 extern int retention;       // seconds
 extern int retention_size;  // kilobytes
-extern int max_retained;    // kilobytes; 0: no limit
 extern int dead_retention;  // seconds; 0: for ever
 extern int archive_timeout; // seconds; 0: no limit
 extern int clock_offset;    // seconds, added to the clock that ids are made from: for tests

@@ -259,6 +259,11 @@ def queue_expires(stage):
 
 
 @contextmanager
+def setting_ignored(stage):
+    yield
+
+
+@contextmanager
 def webhook_gone(stage):
     stage.receiver.answer = lambda request: 410
     create_webhook(stage.pg, stage.receiver, "a", max_backlog=1, event_types="t")
@@ -447,6 +452,7 @@ CASES = {
     "capture failures": (capture_failures, {}),
     "archive fails": (archive_fails, {"outbox_relay__retention": "1s"}),
     "log full": (log_full, {"connected": False, "outbox_relay__retention": "1s"}),
+    "setting ignored": (setting_ignored, {"outbox_relay__max_retained": 5000}),
     "queue not watched": (queue_not_watched, {}),
     "events lost": (events_lost, {"connected": False, "outbox_relay__retention": "1s"}),
     "events soon lost": (events_soon_lost, {"connected": False, "outbox_relay__retention": "1s", "outbox_relay__max_retained": "4MB"}),

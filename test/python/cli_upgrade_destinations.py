@@ -44,13 +44,19 @@ def test_the_printed_transaction_keeps_each_destination(make_server, command, re
 
 
 def test_the_defaults_that_lose_events_or_their_order_are_listed(make_server, command):
-    pg = make_server()
+    pg = make_server(outbox_relay__max_retained=5000, outbox_relay__dead_retention="7d")
     releases.install_catalog(pg.start(), releases.LATEST)
     command.use(pg)
 
     def listed(check):
         result, = command.json("upgrade", "--check", code=7)
         return [(item["object"], item["advice"]) for item in result["items"] if item["check"] == check]
+
+    assert listed("units") == [("outbox_relay.max_retained = 5000", "it has meant '5000kB'")]
+    pg.set(outbox_relay__max_retained=0)
+    pg.wrapper = ["sh", "-c", 'exec "$@" -c outbox_relay.dead_retention=7', "sh"]
+    pg.restart()
+    assert listed("units") == [("outbox_relay.dead_retention = 7", "it has meant '7s'")]
 
     pg.execute("""INSERT INTO outbox.relay (relay_id, name, options, log_id)
                   SELECT 7, 'shop', '{}', log_id FROM outbox.installation;

@@ -74,6 +74,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "no puller": "Start the second server, or resume its pull. If it is lost, a new one will deliver the kept events.",
         "old kept events": "On the second server, check the pull's keep_for, the paused destinations and the dead letters.",
         "role needed": "Set the option role again, as the detail says. The events wait until then.",
+        "setting ignored": "Give the setting a unit, as in 60GB or 7d, or set it to 0. Then reload the server.",
         "no worker slot": "Raise max_worker_processes, and restart the server.",
         "certificate expires": "Have a new client certificate issued. Give it to the webhook, or replace the broker's files.",
         "disk full": "Add disk space. A shorter outbox_relay.retention frees delivered events.",

@@ -161,6 +161,18 @@ QUEUES = """
            CASE watched WHEN 'expiry' THEN 'it deletes messages after an hour'
                         ELSE 'it or its dead-letter queue may have a TTL' END, NULL
       FROM jsonb_to_recordset(%(queues)s::jsonb) AS q (name text, queue text, watched text) WHERE watched <> 'nothing'"""
+# pg_settings does not show whether a unit was given, so this reads the files and the server's command line.
+UNITS = r"""
+    SELECT DISTINCT format('outbox_relay.%%s = %%s', name, number), format('it has meant %%L', number || unit), NULL
+      FROM (SELECT name, setting FROM pg_file_settings WHERE applied
+            UNION ALL
+            SELECT found[1], found[2]
+              FROM regexp_matches(pg_read_file('postmaster.opts'), '(outbox_relay\.\w+)=([^"]*)', 'gi') AS found
+           ) AS given (setting, text)
+      JOIN (VALUES ('max_retained', 'kB'), ('dead_retention', 's')) AS limits (name, unit)
+        ON lower(setting) = 'outbox_relay.' || name
+     CROSS JOIN btrim(text) AS number
+     WHERE number ~ '[1-9][0.]*$'"""
 
 # These concern the SQL edition too.
 OF_RULES = (
@@ -200,6 +212,8 @@ CHECKS = (
     Check("2.0", "queues",
           "2.0 gives a new queue no TTL by default, but these keep theirs. After the update, repeat your calls of declare_queue(), "
           'so that health reports each TTL. If messages should expire, name "message_ttl" or "dead_letter_ttl".', QUEUES),
+    Check("2.0", "units",
+          "2.0 ignores these limits, because they have no unit. Add the one that you mean, or set them to 0.", UNITS),
     Check("2.0", "dependent objects",
           "These objects depend on a routine that 2.0 removes. The update fails until you change or drop them.", DEPENDENTS),
     Check("2.0", "routines",
