@@ -4,7 +4,12 @@
 -- One row per entry of the document. A webhook's URL can have secrets anywhere, and so can a command.
 CREATE OR REPLACE FUNCTION outbox.config_entries() RETURNS TABLE (section text, name text, entry jsonb, secrets jsonb)
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET timezone = 'UTC' AS $$
-    SELECT 'relays', name, options || CASE WHEN paused THEN jsonb_build_object('paused', coalesce(pause_reason, '')) ELSE '{}' END, '{}'::jsonb
+    SELECT 'relays', name,
+           -- A new relay to these brokers must name its routing key, so the entry has the default that an existing one uses.
+           CASE WHEN options ->> 'server' IN (SELECT srvname FROM pg_foreign_server, pg_options_to_table(srvoptions)
+                                               WHERE option_name = 'protocol' AND option_value ~* 'kafka|redis')
+                THEN '{"routing_key": "{event_type}"}' || options ELSE options END
+           || CASE WHEN paused THEN jsonb_build_object('paused', coalesce(pause_reason, '')) ELSE '{}' END, '{}'::jsonb
       FROM outbox.relay WHERE outbox.relay_kind(options) <> 'webhooks'
     UNION ALL
     SELECT 'relays', 'default', '{}', '{}'

@@ -64,6 +64,14 @@ def test_the_defaults_that_lose_events_or_their_order_are_listed(make_server, co
                   VALUES (7, 'a', 'dead letters'), (7, 'b', 'expiry'), (7, 'c', 'expiry'), (7, 'c', 'nothing')""")
     assert [name for name, _ in listed("queues")] == ['queue "a" of relay "shop"', 'queue "b" of relay "shop"']
 
+    pg.execute("""CREATE SERVER d FOREIGN DATA WRAPPER outbox_relay OPTIONS (protocol 'redis', host '127.0.0.1', port '1');
+                  CREATE SERVER mq FOREIGN DATA WRAPPER outbox_relay OPTIONS (host '127.0.0.1', port '1');
+                  INSERT INTO outbox.relay (relay_id, name, options, log_id)
+                  SELECT id, name, options::jsonb, log_id FROM outbox.installation,
+                         (VALUES (8, 'split', '{"server": "d"}'), (9, 'named', '{"server": "d", "routing_key": "a"}'),
+                                 (10, 'rabbit', '{"server": "mq"}')) AS r (id, name, options)""")
+    assert [name for name, _ in listed("routing keys")] == ['relay "split"']
+
 
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["update", "dump"])

@@ -44,7 +44,8 @@ void require_own_relay(int relay_id)
         refuse_webhook_relay();
 }
 
-void check_protocol(const Protocol &protocol, const RelayOptions &options, const std::vector<Option> &given)
+void check_protocol(const Protocol &protocol, const RelayOptions &options, const std::vector<Option> &given,
+                    bool keeps_default_key)
 {
     if (protocol.is_amqp())
         return;
@@ -52,12 +53,19 @@ void check_protocol(const Protocol &protocol, const RelayOptions &options, const
     check_messages(protocol, options);
     for (const Option &option : given)
         check_relay_option(protocol, option.key);
-    if (std::ranges::count(given, "routing_key", &Option::key) == 0)
-        pg::call([] {
-            ereport(NOTICE, errmsg("each event type goes to a separate topic or stream"),
-                    errhint("To let consumers read the events of a row in order, set \"routing_key\", such as "
-                            "\"app.{entity_type}\"."));
-        });
+    if (!keeps_default_key && std::ranges::count(given, "routing_key", &Option::key) == 0)
+        throw OptionError("protocol " + std::string(protocol.name) + " needs the option \"routing_key\"",
+                          R"(Name the topic or stream, such as "app.{entity_type}", which keeps the events of a row )"
+                          R"(in order. With "{event_type}", each type has its own, and that order is lost.)");
+}
+
+// The default routing key splits a row's events over several topics or streams. A relay that already publishes there
+// need not name it, because its consumers read those, and its configuration file may omit it.
+bool has_default_key_at(const std::string &server, const std::string &old_options)
+{
+    return pg::select_value<bool>(R"sql(
+        SELECT ($1::jsonb ->> 'server' = $2 AND coalesce($1::jsonb ->> 'routing_key', $3) = $3) IS TRUE)sql",
+                                  {old_options, in_database(server), RelayOptions().routing_key.text()});
 }
 
 void check_consumer(const std::string &utf8_role)
@@ -113,7 +121,7 @@ void filter_parked(const std::string &name, int relay_id, const RelayOptions &op
 }
 
 // json: an object without nulls. Before it is stored: what is, everybody reads.
-RelayOptions require_valid_options(const std::string &json)
+RelayOptions require_valid_options(const std::string &json, const std::string &old_options)
 {
     RelayOptions options = with_sql_errors([&] { return parse_options(pg::options_of_json(json)); });
     if (options.kind == RelayKind::webhooks)
@@ -121,7 +129,10 @@ RelayOptions require_valid_options(const std::string &json)
     if (options.kind == RelayKind::consumer)
         check_consumer(options.consumer);
     if (!options.server.empty())
-        with_sql_errors([&] { check_protocol(require_server(options.server), options, pg::options_of_json(json)); });
+        with_sql_errors([&] {
+            check_protocol(require_server(options.server), options, pg::options_of_json(json),
+                           has_default_key_at(options.server, old_options));
+        });
     warn_of_split_keys(options);
     return options;
 }
@@ -284,7 +295,7 @@ std::string create_relay(const std::string &name, const std::string &options)
         ensure_default_relay();
     require_new_name(name);
     std::string kept = *pg::query("SELECT jsonb_strip_nulls($1::jsonb - 'start')", {options}).front().front();
-    const RelayOptions parsed = require_valid_options(kept);
+    const RelayOptions parsed = require_valid_options(kept, "{}");
     const int lanes = parsed.lanes;
     kept = settle_role("{}", options, stored_form(kept, parsed));
     warn_of_likely_mistakes(kept);
@@ -315,7 +326,7 @@ std::string alter_relay(const std::string &name, const std::string &changes)
         pg::select_value("SELECT options FROM outbox.relay WHERE relay_id = $1::int", {relay_id});
     require_role_of(old_options);
     std::string options = merge_options(old_options, changes);
-    const RelayOptions parsed = require_valid_options(options);
+    const RelayOptions parsed = require_valid_options(options, old_options);
     guard_transform("relay", old_options, changes, [&] {
         return pending_events(std::stoi(relay_id)) > 0 ||
                !pg::query("SELECT FROM outbox.parked WHERE relay_id = $1::int LIMIT 1", {relay_id}).empty();

@@ -231,6 +231,51 @@ def test_options_of_another_protocol_are_refused_with_a_hint(pg):
             assert raised.value.diag.message_hint, statement
 
 
+def unreachable_server(name, protocol):
+    return f"CREATE SERVER {name} FOREIGN DATA WRAPPER outbox_relay OPTIONS (protocol '{protocol}', host '127.0.0.1', port '1')"
+
+
+@BOTH
+def test_a_new_relay_must_name_its_routing_key(pg, protocol):
+    pg.execute(unreachable_server("d", protocol))
+    pg.execute("""SELECT outbox.create_relay('r', '{"server": "d", "routing_key": "app.{entity_type}"}')""")
+    pg.execute("SELECT outbox.create_relay('rabbit', '{}')")
+    for call in ("""create_relay('new', '{"server": "d"}')""", """alter_relay('rabbit', '{"server": "d"}')""",
+                 """alter_relay('r', '{"routing_key": null}')""", """apply_config('{"relays": {"new": {"server": "d"}}}')""",
+                 """apply_config('{"relays": {"r": {"server": "d"}}}')"""):
+        with pytest.raises(psycopg.errors.InvalidParameterValue, match='needs the option "routing_key"') as refused:
+            pg.execute(f"SELECT outbox.{call}")
+        assert '"app.{entity_type}"' in refused.value.diag.message_hint
+    pg.execute("""SELECT outbox.create_relay('new', '{"server": "d", "routing_key": "{event_type}"}')""")
+
+
+def test_a_relay_without_a_routing_key_keeps_its_streams(pg):
+    def apply(config, dbname="postgres"):
+        return pg.execute("SELECT name, changed FROM outbox.apply_config(%s)", (json.dumps(config),), dbname)
+
+    with start(pg, "redis") as destination:
+        destination.attach(pg)
+        pg.execute("UPDATE outbox.relay SET options = options - 'routing_key' WHERE name = 'r'")      # as 1.6 has stored it
+        pg.execute("CREATE DATABASE restored")
+        pg.run_client("pg_dump", "-f", pg.directory / "dump.sql")
+        pg.psql("-f", pg.directory / "dump.sql", dbname="restored")
+        exported, old_file = pg.value("SELECT outbox.export_config()"), {"relays": {"r": {"server": "d"}}}
+        for dbname in "postgres", "restored":
+            assert apply(exported, dbname) == apply(old_file, dbname) == []
+            pg.execute("""SELECT outbox.alter_relay('r', '{"max_rate": 100}')""", dbname=dbname)
+            assert apply(exported, dbname) == [("r", ["max_rate"])]
+            assert apply(old_file, dbname) == []
+        pg.execute("SELECT outbox.emit('a.created', '{}'), outbox.emit('a.deleted', '{}')")
+        wait_until(lambda: len(destination.read("a.created")) == len(destination.read("a.deleted")) == 1)
+
+    pg.execute(unreachable_server("other", "kafka"))
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match='needs the option "routing_key"'):
+        pg.execute("""SELECT outbox.alter_relay('r', '{"server": "other"}')""")
+    pg.execute("SELECT outbox.force_drop_relay('r')")
+    assert apply(exported) == [("r", None)]
+    assert pg.value("SELECT options ->> 'routing_key' FROM outbox.relay WHERE name = 'r'") == "{event_type}"
+
+
 def test_a_missing_module_is_named(make_server, pg_config):
     pg = make_server()
     installed = processes.run([str(pg_config), "--pkglibdir"]).stdout.strip()

@@ -173,6 +173,10 @@ UNITS = r"""
         ON lower(setting) = 'outbox_relay.' || name
      CROSS JOIN btrim(text) AS number
      WHERE number ~ '[1-9][0.]*$'"""
+ROUTING_KEYS = """
+    SELECT format('relay "%%s"', name), 'it sends each event type to its own topic or stream', NULL
+      FROM outbox.relay JOIN pg_foreign_server ON srvname = options ->> 'server', pg_options_to_table(srvoptions)
+     WHERE option_name = 'protocol' AND option_value ~* 'kafka|redis' AND NOT options ? 'routing_key'"""
 
 # These concern the SQL edition too.
 OF_RULES = (
@@ -214,6 +218,10 @@ CHECKS = (
           'so that health reports each TTL. If messages should expire, name "message_ttl" or "dead_letter_ttl".', QUEUES),
     Check("2.0", "units",
           "2.0 ignores these limits, because they have no unit. Add the one that you mean, or set them to 0.", UNITS),
+    Check("2.0", "routing keys",
+          'These relays go on as they are, but 2.0 refuses to create one without "routing_key". In your migrations and '
+          'configuration files, add "routing_key": "{event_type}". A key such as "app.{entity_type}" would keep each row in order.',
+          ROUTING_KEYS),
     Check("2.0", "dependent objects",
           "These objects depend on a routine that 2.0 removes. The update fails until you change or drop them.", DEPENDENTS),
     Check("2.0", "routines",
