@@ -401,6 +401,23 @@ def test_a_dump_under_load_has_an_event_for_every_change(every_kind, restore, br
 
 
 @pytest.mark.long
+def test_a_large_backlog_is_carried_and_leaves_little_memory_in_use(pg, restore, note):
+    events = 300_000
+    handlers.emit(pg, 1000, events // 1000)
+    started = time.monotonic()
+    path = dump(pg)
+    dumped = time.monotonic() - started
+    with restore(path).connect() as session:
+        started = time.monotonic()
+        session.execute("SELECT outbox.resume_destination('relay', 'c')")
+        resumed = time.monotonic() - started
+        memory = processes.anonymous_memory(session.info.backend_pid)
+        note(f"{events} events: dumped in {dumped:.1f} s, resumed in {resumed:.1f} s, leaving {memory / 1e6:.0f} MB in the session")
+        assert session.execute("SELECT count(*) FROM outbox.event").fetchone() == (events,)
+        assert memory < 50e6
+
+
+@pytest.mark.long
 @pytest.mark.skipif(not Path("/usr/bin/pg_upgradecluster").exists(), reason="needs Debian's postgresql-common")
 def test_pg_upgradecluster_carries_the_events_over(make_server, pg_config, broker, receiver, note):
     """The clusters are in a private directory, and pg_ctl starts the build that has the extension."""
