@@ -129,8 +129,9 @@ CREATE OR REPLACE FUNCTION outbox.is_released(slice smallint) RETURNS boolean
 $$;
 COMMENT ON FUNCTION outbox.is_released IS 'Internal. Whether the slice was released, and by all of today''s relays.';
 
--- Only a client's transaction that has written nothing can be a dump. Its start is unknown without track_activities, and its
--- xmin alone would be too cautious, because any long writer holds back that of all new snapshots.
+-- A dump begins by reading pg_extension, and keeps that lock. This tells it from a report or a consumer's open batch, whose
+-- snapshots keep no slice. Its start is unknown without track_activities, and its xmin alone would be too cautious, because any
+-- long writer holds back that of all new snapshots.
 CREATE OR REPLACE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
     LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     AS $$
@@ -138,8 +139,7 @@ CREATE OR REPLACE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
            SELECT 'process ' || a.pid
              FROM outbox.slice AS s, pg_stat_activity AS a
             WHERE s.slice = $1 AND s.released_at IS NOT NULL AND (outbox.log_size() > outbox.max_retained('{}')) IS NOT TRUE
-              AND a.datname = current_database() AND a.pid <> pg_backend_pid()
-              AND coalesce(a.backend_type = 'client backend', true) AND a.backend_xid IS NULL
+              AND a.datname = current_database() AND a.pid IN (SELECT pid FROM pg_locks WHERE relation = 'pg_extension'::regclass)
               AND coalesce(a.xact_start <= s.released_at, true) AND age(a.backend_xmin) >= age(s.xmin)
             ORDER BY a.pid))
     $$;
