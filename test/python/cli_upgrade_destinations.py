@@ -19,11 +19,12 @@ WAITING = """SELECT problem, kind, name FROM outbox.destination_status()
 LACK_ROLE = [("role needed", "inbox", "in"), ("role needed", "relay", "audit"), ("role needed", "webhook", "shaped")]
 
 
-def check(pg, command):
+def check(pg, command, *more):
     command.use(pg)
     result, = command.json("upgrade", "--check", code=7)
     assert [(item["check"], item["object"]) for item in result["items"]] == [
-        ("tenants", 'webhook "customer"'), ("roles", 'inbox "in"'), ("roles", 'relay "audit"'), ("roles", 'webhook "shaped"')]
+        ("tenants", 'webhook "customer"'), ("roles", 'inbox "in"'), ("roles", 'relay "audit"'), ("roles", 'webhook "shaped"'),
+        *more]
     return result["sql"]
 
 
@@ -41,6 +42,24 @@ def test_the_printed_transaction_keeps_each_destination(make_server, command, re
     pg.run_client("pg_dump", "-f", pg.directory / "dump.sql")
     pg.psql("-f", pg.directory / "dump.sql", dbname="restored")
     assert pg.execute(WAITING) == pg.execute(WAITING, dbname="restored") == []
+
+
+def test_resting_webhooks_and_those_with_batches_are_listed(make_server, command):
+    pg = releases.install_catalog(make_server().start(), releases.LATEST)
+    with releases.as_released(pg) as session:
+        session.execute("""
+            SELECT outbox.create_webhook(name, 'https://example.com', jsonb_build_object('body', body))
+              FROM (VALUES ('active', 'envelope'), ('paused', 'envelope'), ('disabled', 'ndjson')) AS w (name, body);
+            UPDATE outbox.webhook SET paused_at = now() WHERE name = 'paused';
+            INSERT INTO outbox.webhook_state (webhook_id, last_id, backlog, dead, delivered, failed, dropped, deferred, disabled_at)
+            SELECT webhook_id, 0, 2, 0, 0, 0, 0, 3, now() FROM outbox.webhook WHERE name = 'disabled'""")
+    command.use(pg)
+    result, = command.json("upgrade", "--check", code=7)
+    assert [(item["check"], item["object"]) for item in result["items"]] == [
+        ("resting webhooks", 'webhook "disabled"'), ("resting webhooks", 'webhook "paused"'),
+        ("batch responses", 'webhook "disabled"')]
+    assert [item["advice"] for item in result["items"][:2]] == [
+        "it is disabled, with a backlog of 5", "it is paused, with a backlog of 0"]
 
 
 def test_the_defaults_that_lose_events_or_their_order_are_listed(make_server, command):
@@ -83,7 +102,7 @@ def test_the_destinations_and_the_backlog_of_1_6_wait(make_server, command, rece
     pg.execute("SELECT outbox.pause_destination('webhook', 'customer'), outbox.pause_destination('relay', 'audit')")
     pg.execute(EMIT)
     wait_webhook(pg, "customer", "backlog = 4")
-    check(pg, command)
+    check(pg, command, ("resting webhooks", 'webhook "customer"'))
     pg.run_client("pg_dump", "-f", pg.directory / "dump.sql")
     pg.bin = current
     releases.update(pg.restart())

@@ -177,6 +177,14 @@ ROUTING_KEYS = """
     SELECT format('relay "%%s"', name), 'it sends each event type to its own topic or stream', NULL
       FROM outbox.relay JOIN pg_foreign_server ON srvname = options ->> 'server', pg_options_to_table(srvoptions)
      WHERE option_name = 'protocol' AND option_value ~* 'kafka|redis' AND NOT options ? 'routing_key'"""
+RESTING = """
+    SELECT format('webhook "%%s"', name), format('it is %%s, with a backlog of %%s', state, backlog), NULL
+      FROM jsonb_to_recordset(%(resting)s::jsonb) AS w (name text, state text, backlog bigint)"""
+BATCHES = """
+    SELECT format('webhook "%%s"', name), 'a response that reports "errors", or is too large, fails its batch', NULL
+      FROM destinations
+     WHERE kind = 'webhook' AND lower(btrim(options ->> 'body')) IN ('batch', 'ndjson')
+       AND coalesce(options ->> 'error_member', options ->> 'items_member') IS NULL"""
 
 # These concern the SQL edition too.
 OF_RULES = (
@@ -222,6 +230,12 @@ CHECKS = (
           'These relays go on as they are, but 2.0 refuses to create one without "routing_key". In your migrations and '
           'configuration files, add "routing_key": "{event_type}". A key such as "app.{entity_type}" would keep each row in order.',
           ROUTING_KEYS),
+    Check("2.0", "resting webhooks",
+          "2.0 keeps all events of a webhook until it delivers them, so the events of these will pile up. Drop those that "
+          'nobody needs. To limit the others, set their option "max_retained" after the update.', RESTING),
+    Check("2.0", "batch responses",
+          '2.0 reads the responses of these webhooks. If "errors" reports no failure at a receiver, set "error_member" to the '
+          "member that does.", BATCHES),
     Check("2.0", "dependent objects",
           "These objects depend on a routine that 2.0 removes. The update fails until you change or drop them.", DEPENDENTS),
     Check("2.0", "routines",
@@ -301,11 +315,22 @@ def queues_in(connection: Connection) -> list[Row]:
                                  ORDER BY name, queue, declared_at DESC""")
 
 
+def resting_webhooks_in(connection: Connection) -> list[Row]:
+    if not query(connection, "SELECT 1 WHERE to_regclass('outbox.webhook') IS NOT NULL"):
+        return []
+    return query(connection, """
+        SELECT name, CASE WHEN paused_at IS NULL THEN 'disabled' ELSE 'paused' END AS state,
+               coalesce(backlog, 0) + coalesce((to_jsonb(s) ->> 'deferred')::bigint, 0) AS backlog
+          FROM outbox.webhook LEFT JOIN outbox.webhook_state AS s USING (webhook_id)
+         WHERE coalesce(paused_at, disabled_at) IS NOT NULL""")
+
+
 def items_of(checks: Iterable[Check], connection: Connection, jobs: list[Row], jobs_error: str | None) -> list[Row]:
     shared = ", ".join(f"{name} AS ({sql})" for name, sql in SHARED.items())
     values = {"removed": json.dumps(REMOVED), "jobs": json.dumps(jobs, ensure_ascii=False), "jobs_error": jobs_error,
               "rules": rules.as_json(connection), "destinations": json.dumps(destinations_in(connection), ensure_ascii=False),
-              "queues": json.dumps(queues_in(connection), ensure_ascii=False)}
+              "queues": json.dumps(queues_in(connection), ensure_ascii=False),
+              "resting": json.dumps(resting_webhooks_in(connection), ensure_ascii=False)}
     return [{"check": check.name} | item for check in checks for item in query(
         connection, f"WITH {shared} SELECT * FROM ({check.query}) AS item (object, advice, keep) ORDER BY 1, 2", **values)]
 
