@@ -123,9 +123,9 @@ COMMENT ON FUNCTION outbox.may_release IS 'Internal. Whether a dump that begins 
 -- A relay that is newer than the release may have started in the past, and have needed the slice since.
 CREATE OR REPLACE FUNCTION outbox.is_released(slice smallint) RETURNS boolean
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM outbox.slice AS s
+    SELECT EXISTS (SELECT FROM outbox.slice_release AS s
                     WHERE s.slice = $1
-                      AND released_by @> ARRAY(SELECT relay_id FROM outbox.relay WHERE NOT (unused AND outbox.is_dormant(relay_id))))
+                      AND relay_ids @> ARRAY(SELECT relay_id FROM outbox.relay WHERE NOT (unused AND outbox.is_dormant(relay_id))))
 $$;
 COMMENT ON FUNCTION outbox.is_released IS 'Internal. Whether the slice was released, and by all of today''s relays.';
 
@@ -137,7 +137,7 @@ CREATE OR REPLACE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
     AS $$
     SELECT coalesce(nullif(outbox.reasons_to_keep($1), '{}'), ARRAY(
            SELECT 'process ' || a.pid
-             FROM outbox.slice AS s, pg_stat_activity AS a
+             FROM outbox.slice_release AS s, pg_stat_activity AS a
             WHERE s.slice = $1 AND s.released_at IS NOT NULL AND (outbox.log_size() > outbox.max_retained('{}')) IS NOT TRUE
               AND a.datname = current_database() AND a.pid IN (SELECT pid FROM pg_locks WHERE relation = 'pg_extension'::regclass)
               AND coalesce(a.xact_start <= s.released_at, true) AND age(a.backend_xmin) >= age(s.xmin)

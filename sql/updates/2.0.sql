@@ -114,7 +114,12 @@ CREATE TABLE outbox.carried_event (
     headers        jsonb,
     created_at     timestamptz NOT NULL
 );
-ALTER TABLE outbox.slice ADD released_by integer[], ADD released_at timestamptz;
+
+CREATE TABLE outbox.slice_release (
+    slice       smallint  PRIMARY KEY,
+    relay_ids   integer[] NOT NULL,
+    released_at timestamptz
+);
 
 -- Dumps now include this table, so a restore may write to it.
 CREATE OR REPLACE TRIGGER skip_replicated_row BEFORE INSERT OR UPDATE OR DELETE ON outbox.capture_failure

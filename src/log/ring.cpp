@@ -76,11 +76,12 @@ void repair_ring()
     // A slice without its row may hold events, so it counts as full.
     pg::query("INSERT INTO outbox.slice (slice, until) SELECT i, clock_timestamp() FROM generate_series(0, 7) AS i"
               " WHERE i NOT IN (SELECT slice FROM outbox.slice)");
-    if (pg::change("UPDATE outbox.slice SET writing = true, until = NULL, released_by = NULL, released_at = NULL"
+    if (pg::change("UPDATE outbox.slice SET writing = true, until = NULL"
                    " WHERE slice = 0 AND NOT EXISTS (SELECT FROM outbox.slice WHERE writing)",
                    {}) == 0)
         return;
     pg::query("DELETE FROM outbox.archiving WHERE slice = 0");
+    pg::query("DELETE FROM outbox.slice_release WHERE slice = 0");
     pg::call([] { CacheInvalidateRelcacheByRelid(pg::table_oid("slice")); });
 }
 
@@ -104,12 +105,10 @@ Turn turn_ring()
 
 std::vector<int> slices_to_release()
 {
-    pg::query("UPDATE outbox.slice SET released_by = NULL, released_at = NULL"
-              " WHERE CASE WHEN released_by IS NOT NULL"
-              "            THEN NOT (outbox.is_released(slice) AND outbox.may_release(slice)) END");
+    pg::query("DELETE FROM outbox.slice_release WHERE NOT (outbox.is_released(slice) AND outbox.may_release(slice))");
     std::vector<int> slices;
     for (const pg::Row &row :
-         pg::query("SELECT slice FROM outbox.slice"
+         pg::query("SELECT slice FROM outbox.slice LEFT JOIN outbox.slice_release USING (slice)"
                    " WHERE CASE WHEN until IS NOT NULL AND released_at IS NULL THEN outbox.may_release(slice) END"
                    " ORDER BY until"))
         slices.push_back(std::stoi(row.front().value()));
@@ -125,10 +124,11 @@ bool release_slice(int slice)
                    {"outbox." + name_of("event", slice), "outbox." + name_of("progress", slice)})
              .empty())
         return false;
-    if (pg::change("UPDATE outbox.slice"
-                   "   SET released_by = ARRAY(SELECT relay_id FROM outbox.relay"
-                   "                            WHERE NOT (unused AND outbox.is_dormant(relay_id)))"
-                   " WHERE slice = $1::smallint AND until IS NOT NULL AND outbox.may_release($1::smallint)",
+    if (pg::change("INSERT INTO outbox.slice_release (slice, relay_ids)"
+                   " SELECT $1::smallint,"
+                   "        ARRAY(SELECT relay_id FROM outbox.relay WHERE NOT (unused AND outbox.is_dormant(relay_id)))"
+                   "  WHERE outbox.may_release($1::smallint)"
+                   " ON CONFLICT (slice) DO UPDATE SET relay_ids = excluded.relay_ids", // its time was never stored
                    {std::to_string(slice)}) == 0)
         return false;
     keep_last_records(slice);
@@ -137,7 +137,7 @@ bool release_slice(int slice)
 
 void store_release_time(int slice)
 {
-    pg::query("UPDATE outbox.slice SET released_at = clock_timestamp() WHERE slice = $1::smallint",
+    pg::query("UPDATE outbox.slice_release SET released_at = clock_timestamp() WHERE slice = $1::smallint",
               {std::to_string(slice)});
 }
 
@@ -145,7 +145,7 @@ std::vector<int> truncatable_slices()
 {
     std::vector<int> slices;
     for (const pg::Row &row :
-         pg::query("SELECT slice FROM outbox.slice"
+         pg::query("SELECT slice FROM outbox.slice JOIN outbox.slice_release USING (slice)"
                    " WHERE released_at IS NOT NULL AND outbox.kept_by(slice) = '{}' ORDER BY until"))
         slices.push_back(std::stoi(row.front().value()));
     return slices;
@@ -169,7 +169,7 @@ bool claim_slice(int slice, const SliceLook &before)
     pg::query("LOCK TABLE outbox.relay, outbox.archive IN SHARE MODE");
     // A table that is rewritten after the check below has taken its snapshot would look empty to it.
     pg::query("LOCK TABLE outbox.event, outbox.progress IN ACCESS SHARE MODE");
-    if (pg::query("SELECT FROM outbox.slice"
+    if (pg::query("SELECT FROM outbox.slice JOIN outbox.slice_release USING (slice)"
                   " WHERE slice = $1::smallint AND until IS NOT NULL AND outbox.kept_by(slice) = '{}'"
                   "   AND released_at IS NOT NULL AND outbox.is_released(slice)"
                   "   AND NOT EXISTS (SELECT FROM outbox.unsettled_in(slice) WHERE relay_id <> ALL ($2::integer[]))",
@@ -196,10 +196,11 @@ void truncate_slice(int slice)
               "   SET highest_id = greatest(highest_id, (SELECT max(id) FROM outbox." +
                   name_of("event", slice) +
                   ")),"
-                  "       truncated_until = until, until = NULL, released_by = NULL, released_at = NULL"
+                  "       truncated_until = until, until = NULL"
                   " WHERE slice = $1::smallint",
               {std::to_string(slice)});
     pg::query("DELETE FROM outbox.archiving WHERE slice = $1::smallint", {std::to_string(slice)});
+    pg::query("DELETE FROM outbox.slice_release WHERE slice = $1::smallint", {std::to_string(slice)});
     pg::call([&] { truncate_tables(slice); });
 }
 

@@ -54,9 +54,7 @@ CREATE TABLE outbox.slice (
     since           timestamptz NOT NULL DEFAULT now(),
     until           timestamptz CHECK (until IS NULL OR NOT writing),
     highest_id      bigint      NOT NULL DEFAULT 0,
-    truncated_until timestamptz,
-    released_by     integer[],
-    released_at     timestamptz
+    truncated_until timestamptz
 );
 CREATE UNIQUE INDEX slice_writing ON outbox.slice (writing) WHERE writing;
 INSERT INTO outbox.slice (slice, writing) SELECT i, i = 0 FROM generate_series(0, 7) AS i;
@@ -67,9 +65,16 @@ COMMENT ON COLUMN outbox.slice.highest_id IS
     'The highest id at the last truncation, kept so that IDs never go backward. 0 if the slice was never truncated.';
 COMMENT ON COLUMN outbox.slice.truncated_until IS
     'The value of until at the last truncation. Null if the slice was never truncated.';
-COMMENT ON COLUMN outbox.slice.released_by IS
-    'The relays that existed when the keeper found that no dump needs this full slice any more. Null until then.';
-COMMENT ON COLUMN outbox.slice.released_at IS 'A time after released_by was committed. Every later snapshot sees that column.';
+
+-- Writers read outbox.slice, so an update could not add these columns there without blocking them.
+CREATE TABLE outbox.slice_release (
+    slice       smallint  PRIMARY KEY,
+    relay_ids   integer[] NOT NULL,
+    released_at timestamptz
+);
+COMMENT ON TABLE outbox.slice_release IS 'Internal. The full slices that a new dump does not need.';
+COMMENT ON COLUMN outbox.slice_release.relay_ids IS 'The relays that existed at the release.';
+COMMENT ON COLUMN outbox.slice_release.released_at IS 'A time after this row was committed. Every later snapshot sees the row.';
 
 CREATE TABLE outbox.emitted (
     event_id uuid   PRIMARY KEY,

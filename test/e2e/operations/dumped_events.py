@@ -281,7 +281,7 @@ def release_first_slice(pg):
     pg.execute("""SELECT outbox.emit('t', jsonb_build_object('n', 1, 'fill', jsonb_agg(md5)), 'thing', '1')
                     FROM a.first WHERE md5 < '4'; UPDATE item SET n = 1 WHERE id = 1""")
     consume(pg)
-    wait_until(lambda: pg.execute("SELECT 1 FROM outbox.slice WHERE released_at IS NOT NULL"), 20)
+    wait_until(lambda: pg.execute("SELECT 1 FROM outbox.slice_release WHERE released_at IS NOT NULL"), 20)
 
 
 def wait_empty_log(pg):
@@ -319,7 +319,7 @@ def test_a_new_relay_takes_a_release_back(pg):
         pg.execute("""SELECT outbox.create_relay('new', '{"consumer": "app", "start": "beginning"}')""")
         assert pg.value("SELECT outbox.is_released(0::smallint)") is False
         assert pg.value("SELECT count(*) FROM outbox.events_to_carry()") == 1
-    wait_until(lambda: not pg.execute("SELECT 1 FROM outbox.slice WHERE slice = 0 AND released_at IS NOT NULL"), 20)
+    wait_until(lambda: not pg.execute("SELECT 1 FROM outbox.slice_release"), 20)
 
 
 def test_a_dump_fails_if_max_retained_takes_a_slice_from_it(pg):
