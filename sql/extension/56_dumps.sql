@@ -34,7 +34,7 @@ DECLARE
         SELECT min(s.slice) FROM outbox.slice AS s JOIN pg_class AS c ON c.oid = format('outbox.event_%s', s.slice)::regclass
          WHERE (s.writing OR s.until IS NOT NULL) AND c.relfilenode <> pg_relation_filenode(c.oid)
            AND NOT EXISTS (SELECT FROM outbox.event AS e WHERE e.slice = s.slice)
-           AND NOT (s.released_at IS NOT NULL AND outbox.is_released(s.slice)));
+           AND NOT EXISTS (SELECT FROM outbox.slice_release AS r WHERE r.slice = s.slice AND released_at IS NOT NULL AND outbox.is_released(r.slice)));
 BEGIN
     IF lost IS NOT NULL THEN
         RAISE serialization_failure USING MESSAGE = format('slice %s of the event log was truncated during the dump', lost),

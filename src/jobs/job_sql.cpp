@@ -54,6 +54,9 @@ JobId unused_job_id()
         const auto rows = pg::select<JobId>(R"sql(
             SELECT new_id FROM nextval('outbox.relay_id') AS new_id
              WHERE NOT EXISTS (SELECT FROM outbox.parked WHERE new_id::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay'))
+               AND NOT EXISTS (SELECT FROM (SELECT headers FROM outbox.carried_event
+                                            UNION ALL SELECT headers FROM outbox.event WHERE xid = '2') AS carried
+                                WHERE new_id::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay'))
                AND NOT EXISTS (SELECT FROM outbox.webhook_delivery WHERE job_id = new_id))sql");
         if (!rows.empty())
             return std::get<0>(rows.front());
