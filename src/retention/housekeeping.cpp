@@ -44,6 +44,13 @@ std::chrono::milliseconds interval()
     return std::clamp<std::chrono::milliseconds>(retention / looks, 100ms, longest_interval);
 }
 
+// A transaction that may use the disk's reserve.
+template <typename F>
+void for_truncation(const char *activity, const F &work)
+{
+    worker::with_disk_reserve(worker::DiskNeed::truncation, [&] { in_transaction(activity, work); });
+}
+
 // What a relay has not settled of a slice that is truncated all the same, as its owner wants it (max_retained).
 struct Loss {
     std::string relay_id;
@@ -182,22 +189,20 @@ void Housekeeping::turn()
 void Housekeeping::release()
 {
     has_locked_slice_ = false;
-    worker::with_disk_reserve(worker::DiskNeed::truncation, [&] {
-        std::vector<int> slices;
-        in_transaction("looking for slices to release", [&] { slices = log::slices_to_release(); });
-        for (const int slice : slices)
-            has_locked_slice_ |= !release(slice);
-    });
+    std::vector<int> slices;
+    for_truncation("looking for slices to release", [&] { slices = log::slices_to_release(); });
+    for (const int slice : slices)
+        has_locked_slice_ |= !release(slice);
 }
 
 // Whatever else a dump needs of the slice must be copied out of it before the time is stored.
 bool Housekeeping::release(int slice)
 {
     bool is_released = false;
-    in_transaction("releasing a slice", [&] { is_released = log::release_slice(slice); });
+    for_truncation("releasing a slice", [&] { is_released = log::release_slice(slice); });
     if (!is_released || !retention::copy_to_overflow(slice))
         return false;
-    in_transaction("storing the time of a release", [&] { log::store_release_time(slice); });
+    for_truncation("storing the time of a release", [&] { log::store_release_time(slice); });
     return true;
 }
 

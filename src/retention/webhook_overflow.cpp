@@ -1,12 +1,14 @@
 #include "retention/webhook_overflow.hpp"
 
 #include "pg/typed_query.hpp"
+#include "worker/disk_reserve.hpp"
 #include "worker/worker.hpp"
 
 namespace outbox::retention {
 
+// A full disk must not keep the other slices from being truncated, which makes room for this one.
 bool copy_to_overflow(int slice)
-{
+try {
     using Id = std::optional<std::int64_t>;
     // Each range starts at an ID that a webhook may need, so a slice that none needs costs one query.
     static pg::Query<Id, Id> next_range(R"sql(
@@ -26,6 +28,10 @@ bool copy_to_overflow(int slice)
         });
     }
     return true;
+} catch (const pg::Error &error) {
+    if (!worker::is_disk_full(error))
+        throw;
+    return false;
 }
 
 // Only their worker changes pending deliveries. A later sweep then frees the events.

@@ -100,6 +100,20 @@ def test_a_full_disk_uses_up_no_attempts_of_a_handler(pg):
     assert pg.execute("SELECT refused, dead FROM outbox.stats() WHERE relay = 'audit'") == [(0, 0)]
 
 
+@pytest.mark.long
+def test_a_slice_whose_events_find_no_room_in_the_overflow_holds_up_no_other(pg):
+    pg.set(outbox_relay__retention="60s")
+    pg.execute("""SELECT outbox.create_webhook('a', 'https://example.com', '{"event_types": "kept"}'),
+                         outbox.pause_destination('webhook', 'a')""")
+    pg.execute("""SELECT outbox.emit('kept', (SELECT to_jsonb(string_agg(md5(n || ':' || i), '')) FROM generate_series(1, 50) AS i))
+                    FROM generate_series(1, 6000) AS n""")
+    wait_until(lambda: pg.execute("SELECT FROM outbox.slice WHERE until IS NOT NULL"))
+    with filled_by_an_application(pg):
+        pg.set(outbox_relay__retention="1s")
+        wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event WHERE event_type = 'kept'") == 0, 60)
+    assert pg.value("SELECT count(*) FROM outbox.overflow") == 6000
+
+
 def test_a_pull_leaves_its_rows_at_the_source_while_the_disk_is_almost_full(pg, make_server):
     source = sources.open_source(make_server(shared_preload_libraries=""))
     sources.prepare(pg, source)

@@ -275,6 +275,8 @@ def test_above_max_retained_a_relay_loses_the_oldest_events_and_says_how_many(st
     assert stage.pg.execute(lost) == [("failing", "impatient")]
     stage.pg.execute("SELECT outbox.pause_destination('relay', 'impatient')")
     wait_until(lambda: stage.pg.execute(lost) == [("degraded", "impatient")])
+    stage.pg.execute("SELECT outbox.resume_destination('relay', 'impatient')")
+    assert [relay for _, relay in stage.pg.execute(lost)] == ["impatient"]
     stage.pg.execute("SELECT outbox.resume_destination('relay', 'impatient'), outbox.pause_destination('relay', 'impatient')")
     assert stage.pg.execute(lost) == []
 
