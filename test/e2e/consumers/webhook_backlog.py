@@ -1,7 +1,12 @@
 """A webhook's backlog is a list of IDs. Its events outlive the log, and only max_retained drops any."""
 
+import asyncio
+import json
+import threading
 import time
+from contextlib import ExitStack, contextmanager
 from statistics import quantiles
+from types import SimpleNamespace
 
 import pytest
 
@@ -288,28 +293,54 @@ def test_a_dump_has_the_events_of_a_backlog_from_the_overflow_and_from_the_log(p
     assert first_arrivals(receiver.wait(15)) == in_order(3, 5)
 
 
+@contextmanager
+def quick_receiver(answer):
+    """Yields its URL. The usual receiver would need half an hour for millions of requests.
+
+    answer(path, envelope) returns a status and a delay. The status None ends the connection.
+    """
+    class Connection(asyncio.Protocol):
+        def connection_made(self, transport):
+            self.transport, self.data = transport, b""
+
+        def data_received(self, data):
+            self.data += data
+            head, _, body = self.data.partition(b"\r\n\r\n")
+            if body and len(body) == int(head.lower().split(b"content-length:")[1].split()[0]):
+                self.data = b""
+                status, delay = answer(head.split()[1].decode(), json.loads(body))
+                if status is None:
+                    self.transport.abort()
+                else:
+                    loop.call_later(delay, self.transport.write, b"HTTP/1.1 %d x\r\ncontent-length: 0\r\n\r\n" % status)
+
+    loop = asyncio.new_event_loop()
+    server = loop.run_until_complete(loop.create_server(Connection, "127.0.0.1", 0))
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    loop.call_soon_threadsafe(lambda: server.close() or loop.stop())
+
+
 @pytest.mark.long
 @pytest.mark.server(autovacuum_naptime="5s")
-def test_four_webhooks_recover_from_a_million_events_behind(pg, receiver, note):
+def test_four_webhooks_recover_from_a_million_events_behind(pg, note, request):
+    stack = ExitStack()
+    request.addfinalizer(stack.close)
     keys, per_key = 1000, 1000
     names = "down", "paused", "disabled", "slow"
     expected, delays, is_repaired = {f"/{name}": [0] * keys for name in names}, [], False
     size = "SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class WHERE relkind = 'r' AND relname ~ '^webhook_(de|overflow)'"
 
-    def check(request):
-        """Keeps no request. A duplicate has a number that has arrived before."""
-        receiver.requests.clear()
-        if request.path == "/healthy":
-            delays.append(request.at - request.json["payload"]["at"])
-            return 200
-        if not is_repaired and request.path != "/slow":
-            return 410 if request.path == "/disabled" else reset
-        time.sleep(0 if is_repaired else 0.5)
-        row = request.json["payload"]["data"]
-        number, next_number = row["id"] // keys, expected[request.path][row["key"]]
-        assert number <= next_number
-        expected[request.path][row["key"]] += number == next_number
-        return 200
+    def check(path, envelope):
+        """A duplicate has a number that has arrived before. One that comes too early is never counted."""
+        if path == "/healthy":
+            delays.append(time.time() - envelope["payload"]["at"])
+        elif is_repaired or path == "/slow":
+            row = envelope["payload"]["data"]
+            expected[path][row["key"]] += row["id"] // keys == expected[path][row["key"]]
+        else:
+            return 410 if path == "/disabled" else None, 0
+        return 200, 0.5 if path == "/slow" and not is_repaired else 0
 
     def tick():
         pg.execute("SELECT outbox.emit('t', jsonb_build_object('at', %s::float8))", (time.time(),))
@@ -321,7 +352,7 @@ def test_four_webhooks_recover_from_a_million_events_behind(pg, receiver, note):
         assert percentiles[98] < 1
         delays.clear()
 
-    receiver.answer = check
+    receiver = SimpleNamespace(url=stack.enter_context(quick_receiver(check)))
     pg.execute("CREATE TABLE item (id int PRIMARY KEY, key int, title text);"
                """ SELECT outbox.track('item', '{"ordering_key": "key"}')""")
     for name in names:
@@ -340,7 +371,7 @@ def test_four_webhooks_recover_from_a_million_events_behind(pg, receiver, note):
     report("the log was truncated")
     is_repaired = True
     resume(pg)
-    wait_until(lambda: tick() or pg.value("SELECT sum(backlog) FROM outbox.webhooks WHERE name <> 'healthy'") == 0, 3000, interval=0.2)
+    wait_until(lambda: tick() or pg.value("SELECT sum(backlog) FROM outbox.webhooks WHERE name <> 'healthy'") == 0, 1800, interval=0.2)
     assert expected == {f"/{name}": [per_key] * keys for name in names}
     wait_until(lambda: tick() or pg.value(size) < size_before + 2**20, 300, interval=0.2)
     report(f"{len(names)} x {keys * per_key} events had arrived in order")
