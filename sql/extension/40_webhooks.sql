@@ -162,6 +162,7 @@ BEGIN
         PERFORM outbox.drop_relay(r.name) FROM outbox.relay AS r WHERE outbox.relay_kind(options) = 'webhooks';
         DELETE FROM outbox.webhook_delivery;
         DELETE FROM outbox.webhook_deferred;
+        DELETE FROM outbox.webhook_overflow;
         DELETE FROM outbox.webhook_state;
         DELETE FROM outbox.webhook_attempt;
         DELETE FROM outbox.webhook_change;

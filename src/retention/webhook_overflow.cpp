@@ -16,7 +16,10 @@ try {
           FROM (SELECT least((SELECT min(greatest(lowest_id, $2)) FROM outbox.webhook_deferred WHERE highest_id >= $2),
                              (SELECT min(event_number) FROM outbox.webhook_delivery WHERE event_number >= $2))) AS needs (first_id),
                LATERAL (SELECT id FROM outbox.event WHERE slice = $1::smallint AND id >= first_id ORDER BY id LIMIT 10000) AS e)sql");
-    static pg::Query<> copy("INSERT INTO outbox.webhook_overflow SELECT * FROM outbox.overflow_of($1, $2)");
+    // The lock waits for the drop of the last webhook, which empties the table.
+    static pg::Query<> copy(R"sql(
+        LOCK outbox.webhook IN ROW EXCLUSIVE MODE;
+        INSERT INTO outbox.webhook_overflow SELECT * FROM outbox.overflow_of($1, $2))sql");
     for (Id last = 0; last;) {
         if (relay::stop_requested())
             return false;
@@ -35,10 +38,14 @@ try {
 }
 
 // Only their worker changes pending deliveries. A later sweep then frees the events.
+// A restore loads the tables in any order, so nothing is swept until a user's call has resumed the relay for webhooks.
 void tend_overflow()
 {
     relay::in_transaction("removing events that webhooks have passed", [] {
-        if (pg::select<>("SELECT FROM outbox.webhook_overflow LIMIT 1").empty())
+        if (pg::select<>(R"sql(
+                SELECT FROM outbox.relay JOIN outbox.installation USING (log_id)
+                 WHERE outbox.relay_kind(options) = 'webhooks' AND EXISTS (SELECT FROM outbox.webhook_overflow))sql")
+                .empty())
             return;
         pg::query("SELECT outbox.sweep_overflow()");
         pg::query(R"sql(

@@ -275,7 +275,7 @@ def test_a_retry_has_the_same_body_until_its_transform_is_replaced(pg, receiver)
     assert len({request.headers["webhook-id"] for request in accepted}) == 4
 
 
-def test_a_dump_has_the_events_of_a_backlog_from_the_overflow_and_from_the_log(pg, receiver):
+def test_a_dump_has_a_backlog_from_the_overflow_and_the_log_and_a_slow_restore_keeps_it(pg, receiver):
     create_webhook(pg, receiver, "a")
     pause(pg, "a")
     emit(pg, 3, 2)
@@ -284,13 +284,20 @@ def test_a_dump_has_the_events_of_a_backlog_from_the_overflow_and_from_the_log(p
     emit(pg, 3, 2, first=3)
     wait_webhook(pg, "a", "backlog = 12")
     pg.execute("CREATE DATABASE restored")
-    dump = pg.directory / "dump.sql"
-    pg.run_client("pg_dump", "-f", dump)
-    pg.psql("-f", dump, dbname="restored")
+    dump, order = pg.directory / "dump", pg.directory / "order"
+    pg.run_client("pg_dump", "-Fc", "-f", dump)
+    pg.set(outbox_relay__retention="1s")
+    entries = pg.run_client("pg_restore", "-l", dump).splitlines()
+    for is_last in False, True:     # as pg_restore -j does, which begins with the largest tables
+        order.write_text("\n".join(each for each in entries if ("outbox webhook_deferred" in each) == is_last))
+        pg.run_client("pg_restore", "--exit-on-error", "-d", "restored", "-L", order, dump)
+        time.sleep(0 if is_last else 2)
     with pg.connect(dbname="restored") as restored:
         emit(restored, 3, first=5)
         restored.execute("SELECT outbox.resume_destination('webhook', 'a')")
     assert first_arrivals(receiver.wait(15)) == in_order(3, 5)
+    pg.execute("SELECT outbox.drop_webhook('a')")
+    assert kept(pg) == 0
 
 
 @contextmanager
