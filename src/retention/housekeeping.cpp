@@ -152,7 +152,7 @@ void Housekeeping::keep()
             obstacle = std::current_exception();
         }
     };
-    step([&] { release(); });
+    step([&] { release(obstacle); });
     truncate(); // it passes over locked slices itself
     step([&] { worker::with_disk_reserve(worker::DiskNeed::truncation, [&] { turn(); }); });
     worker::refill_disk_reserve();
@@ -186,13 +186,25 @@ void Housekeeping::turn()
     });
 }
 
-void Housekeeping::release()
+// A slice that cannot be released must not keep the others, and each truncation makes room for the next copy.
+void Housekeeping::release(std::exception_ptr &obstacle)
 {
     has_locked_slice_ = false;
     std::vector<int> slices;
     for_truncation("looking for slices to release", [&] { slices = log::slices_to_release(); });
-    for (const int slice : slices)
-        has_locked_slice_ |= !release(slice);
+    for (const int slice : slices) {
+        bool is_released = false;
+        try {
+            is_released = release(slice);
+        } catch (const pg::Error &) {
+            if (stop_requested())
+                throw;
+            obstacle = std::current_exception();
+        }
+        has_locked_slice_ |= !is_released;
+        if (is_released && slice != slices.back())
+            truncate();
+    }
 }
 
 // Whatever else a dump needs of the slice must be copied out of it before the time is stored.

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <chrono>
+#include <exception>
 
 namespace outbox::relay {
 
@@ -19,7 +20,7 @@ class Housekeeping {
     using Clock = std::chrono::steady_clock;
 
     void turn();
-    void release();
+    void release(std::exception_ptr &obstacle);
     static bool release(int slice);
     void truncate();
     void truncate(int slice);

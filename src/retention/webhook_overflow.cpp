@@ -6,9 +6,28 @@
 
 namespace outbox::retention {
 
-// A full disk must not keep the other slices from being truncated, which makes room for this one.
+namespace {
+
+// Whether the disk has room for these events of a slice. An aborted copy would use up the space that the truncation
+// of other slices needs. But a few events must not keep a whole slice on a full disk, so they may take up to
+// `allowance` bytes of the reserve.
+bool has_room_for(std::int64_t first, std::int64_t last, std::int64_t &allowance)
+{
+    // Their uncompressed size if that is more than half of the free space. A disk with plenty is not worth measuring.
+    static pg::Query<std::int64_t> select(R"sql(
+        SELECT coalesce(CASE WHEN free < 2 ^ 32 THEN (SELECT sum(pg_column_size(events)) FROM outbox.overflow_of($1, $2)
+                                                      HAVING sum(pg_column_size(events)) > free / 2) END, 0)
+          FROM outbox.free_disk_space('outbox.webhook_overflow') AS free)sql");
+    relay::in_transaction("measuring events for webhooks", [&] {
+        allowance -= std::get<0>(select({first, last}).at(0));
+    });
+    return allowance >= 0;
+}
+
+} // namespace
+
 bool copy_to_overflow(int slice)
-try {
+{
     using Id = std::optional<std::int64_t>;
     // Each range starts at an ID that a webhook may need, so a slice that none needs costs one query.
     static pg::Query<Id, Id> next_range(R"sql(
@@ -20,21 +39,20 @@ try {
     static pg::Query<> copy(R"sql(
         LOCK outbox.webhook IN ROW EXCLUSIVE MODE;
         INSERT INTO outbox.webhook_overflow SELECT * FROM outbox.overflow_of($1, $2))sql");
-    for (Id last = 0; last;) {
-        if (relay::stop_requested())
-            return false;
-        relay::in_transaction("keeping events for webhooks", [&] {
-            Id first;
+    std::int64_t allowance = 2 << 20;
+    Id first;
+    for (Id last = 0;;) {
+        relay::in_transaction("looking for events that webhooks need", [&] {
             std::tie(first, last) = next_range({slice, *last + 1}).at(0);
-            if (first)
-                copy({first, last});
+        });
+        if (!first || !last)
+            return true;
+        if (relay::stop_requested() || !has_room_for(*first, *last, allowance))
+            return false;
+        worker::with_disk_reserve(worker::DiskNeed::truncation, [&] {
+            relay::in_transaction("keeping events for webhooks", [&] { copy({first, last}); });
         });
     }
-    return true;
-} catch (const pg::Error &error) {
-    if (!worker::is_disk_full(error))
-        throw;
-    return false;
 }
 
 // Only their worker changes pending deliveries. A later sweep then frees the events.

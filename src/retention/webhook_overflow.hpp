@@ -5,7 +5,7 @@
 namespace outbox::retention {
 
 // Copies the events of the slice that webhooks need. Requires that the relay for webhooks has settled the slice, so
-// that no further need can appear. Returns false if the disk is full, or the keeper was asked to stop.
+// that no further need can appear. Returns false if the disk lacks the room, or the keeper was asked to stop.
 bool copy_to_overflow(int slice);
 
 // Removes what no webhook needs any more, and asks the webhooks above max_retained to drop their oldest events.

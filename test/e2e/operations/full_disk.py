@@ -108,10 +108,11 @@ def test_a_slice_whose_events_find_no_room_in_the_overflow_holds_up_no_other(pg)
     pg.execute("""SELECT outbox.emit('kept', (SELECT to_jsonb(string_agg(md5(n || ':' || i), '')) FROM generate_series(1, 50) AS i))
                     FROM generate_series(1, 6000) AS n""")
     wait_until(lambda: pg.execute("SELECT FROM outbox.slice WHERE until IS NOT NULL"))
+    pg.execute("SELECT outbox.emit('kept', '{}')")      # this one fits into the reserve
     with filled_by_an_application(pg):
         pg.set(outbox_relay__retention="1s")
         wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event WHERE event_type = 'kept'") == 0, 60)
-    assert pg.value("SELECT count(*) FROM outbox.overflow") == 6000
+    assert pg.value("SELECT count(*) FROM outbox.overflow") == 6001
 
 
 def test_a_pull_leaves_its_rows_at_the_source_while_the_disk_is_almost_full(pg, make_server):
