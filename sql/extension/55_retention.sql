@@ -120,12 +120,14 @@ CREATE OR REPLACE FUNCTION outbox.may_release(slice smallint) RETURNS boolean
 $$;
 COMMENT ON FUNCTION outbox.may_release IS 'Internal. Whether a dump that begins now can do without this full slice.';
 
--- A relay that is newer than the release may have started in the past, and have needed the slice since.
+-- A relay that is newer than the release may have started in the past, and have needed the slice since. A relay that was to lose
+-- the slice may have settled it after all, and that for webhooks has then put its events into their backlogs.
 CREATE OR REPLACE FUNCTION outbox.is_released(slice smallint) RETURNS boolean
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM outbox.slice_release AS s
                     WHERE s.slice = $1
-                      AND relay_ids @> ARRAY(SELECT relay_id FROM outbox.relay WHERE NOT (unused AND outbox.is_dormant(relay_id))))
+                      AND relay_ids @> ARRAY(SELECT relay_id FROM outbox.relay WHERE NOT (unused AND outbox.is_dormant(relay_id)))
+                      AND (unsettled = '{}' OR unsettled <@ ARRAY(SELECT relay_id FROM outbox.unsettled_in($1))))
 $$;
 COMMENT ON FUNCTION outbox.is_released IS 'Internal. Whether the slice was released, and by all of today''s relays.';
 

@@ -118,6 +118,7 @@ CREATE TABLE outbox.carried_event (
 CREATE TABLE outbox.slice_release (
     slice       smallint  PRIMARY KEY,
     relay_ids   integer[] NOT NULL,
+    unsettled   integer[] NOT NULL,
     released_at timestamptz
 );
 

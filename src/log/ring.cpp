@@ -124,12 +124,15 @@ bool release_slice(int slice)
                    {"outbox." + name_of("event", slice), "outbox." + name_of("progress", slice)})
              .empty())
         return false;
-    if (pg::change("INSERT INTO outbox.slice_release (slice, relay_ids)"
-                   " SELECT $1::smallint,"
-                   "        ARRAY(SELECT relay_id FROM outbox.relay WHERE NOT (unused AND outbox.is_dormant(relay_id)))"
-                   "  WHERE outbox.may_release($1::smallint)"
-                   " ON CONFLICT (slice) DO UPDATE SET relay_ids = excluded.relay_ids", // its time was never stored
-                   {std::to_string(slice)}) == 0)
+    if (pg::change(
+            "INSERT INTO outbox.slice_release (slice, relay_ids, unsettled)"
+            " SELECT $1::smallint,"
+            "        ARRAY(SELECT relay_id FROM outbox.relay WHERE NOT (unused AND outbox.is_dormant(relay_id))),"
+            "        ARRAY(SELECT relay_id FROM outbox.unsettled_in($1::smallint))"
+            "  WHERE outbox.may_release($1::smallint)"
+            // Its time was never stored.
+            " ON CONFLICT (slice) DO UPDATE SET relay_ids = excluded.relay_ids, unsettled = excluded.unsettled",
+            {std::to_string(slice)}) == 0)
         return false;
     keep_last_records(slice);
     return true;

@@ -70,10 +70,12 @@ COMMENT ON COLUMN outbox.slice.truncated_until IS
 CREATE TABLE outbox.slice_release (
     slice       smallint  PRIMARY KEY,
     relay_ids   integer[] NOT NULL,
+    unsettled   integer[] NOT NULL,
     released_at timestamptz
 );
 COMMENT ON TABLE outbox.slice_release IS 'Internal. The full slices that a new dump does not need.';
 COMMENT ON COLUMN outbox.slice_release.relay_ids IS 'The relays that existed at the release.';
+COMMENT ON COLUMN outbox.slice_release.unsettled IS 'Those of them that were to lose events of the slice to max_retained.';
 COMMENT ON COLUMN outbox.slice_release.released_at IS 'A time after this row was committed. Every later snapshot sees the row.';
 
 CREATE TABLE outbox.emitted (

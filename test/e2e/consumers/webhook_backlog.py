@@ -300,6 +300,23 @@ def test_a_dump_has_a_backlog_from_the_overflow_and_the_log_and_a_slow_restore_k
     assert kept(pg) == 0
 
 
+def test_a_slice_that_max_retained_has_spared_after_all_keeps_its_events(pg, receiver):
+    create_webhook(pg, receiver, "a", workspace_id="a", max_retained=100)
+    pause(pg, "a")
+    pg.execute("SELECT outbox.pause_destination('relay', 'outbox.webhooks')")
+    pg.set(outbox_relay__retention="1s")
+    pg.execute(EMIT_LARGE, {"tenant": "a", "events": 1000})
+    wait_until(lambda: pg.execute("SELECT FROM outbox.slice WHERE until IS NOT NULL"))
+    with pg.connect(autocommit=False) as reader:
+        reader.execute("SELECT FROM outbox.event LIMIT 1")      # the slice is released, but cannot be truncated
+        pg.set(outbox_relay__max_retained="1MB")
+        wait_until(lambda: pg.execute("SELECT FROM outbox.slice_release WHERE released_at IS NOT NULL"))
+        pg.execute("SELECT outbox.resume_destination('relay', 'outbox.webhooks')")
+        wait_webhook(pg, "a", "backlog = 1000")
+    empty_log(pg)
+    assert kept(pg) == 1000
+
+
 @contextmanager
 def quick_receiver(answer):
     """Yields its URL. The usual receiver would need half an hour for millions of requests.
