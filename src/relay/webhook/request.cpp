@@ -87,7 +87,8 @@ transport::HttpRequest make_request(const Endpoint &endpoint, std::span<const Po
                                    .body = {kept, &content.body},
                                    .timeout = std::chrono::milliseconds(config.options.timeout),
                                    .method = route.method,
-                                   .needs_body = config.options.reads_responses()};
+                                   .needs_body = config.options.reads_responses(),
+                                   .may_cut_body = !config.options.names_a_member()};
     if (constexpr std::size_t room_per_item = 1024; request.needs_body)
         request.response_limit =
             std::min(transport::max_response + room_per_item * deliveries.size(), transport::max_bulk_response);

@@ -283,8 +283,9 @@ inline void CurlClient::finish(CURL *easy, CURLcode result)
     curl_easy_getinfo(easy, CURLINFO_TOTAL_TIME_T, &duration);
     HttpResponse &response = finished_.emplace_back(std::move(transfer->response));
     response.duration = std::chrono::microseconds(duration);
-    const bool cut_off =
-        (result != CURLE_OK && transfer->request.needs_body) || (transfer->may_be_reading() && !transfer->uploaded());
+    const bool has_enough = transfer->request.may_cut_body && transfer->received > transfer->request.response_limit;
+    const bool cut_off = (result != CURLE_OK && transfer->request.needs_body && !has_enough) ||
+                         (transfer->may_be_reading() && !transfer->uploaded());
     if (transfer->answered_at && !cut_off) {
         response.status = static_cast<int>(transfer->info(CURLINFO_RESPONSE_CODE));
     } else {

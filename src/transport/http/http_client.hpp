@@ -41,6 +41,7 @@ struct HttpRequest {
     std::string method = "POST";
     bool needs_body = false; // the excerpt is the whole body, and a response without it has failed
     std::size_t response_limit = max_response;
+    bool may_cut_body = false; // the start of a body above the limit will do
     std::optional<HttpIdentity> identity{};
     std::optional<AwsSigning> signing{};
 };

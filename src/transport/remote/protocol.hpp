@@ -13,7 +13,7 @@ namespace outbox::transport::remote {
 
 // A package upgrade replaces the program under a running server, so change this number with any frame or layout.
 // The frame header and `hello` must never change.
-inline constexpr std::uint32_t protocol_version = 5;
+inline constexpr std::uint32_t protocol_version = 6;
 
 inline constexpr int lane_descriptor = 3; // the socket, in the sender
 inline constexpr std::chrono::seconds heartbeat_interval{1};
@@ -163,8 +163,9 @@ template <>
 struct Layout<HttpRequest> {
     static auto of(auto &request)
     {
-        auto &[url, headers, body, timeout, method, needs_body, response_limit, identity, signing] = request;
-        return std::tie(url, headers, timeout, method, needs_body, response_limit, identity);
+        auto &[url, headers, body, timeout, method, needs_body, response_limit, may_cut_body, identity, signing] =
+            request;
+        return std::tie(url, headers, timeout, method, needs_body, response_limit, may_cut_body, identity);
     }
 };
 

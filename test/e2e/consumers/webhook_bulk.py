@@ -48,8 +48,10 @@ def test_a_response_succeeds_only_if_its_error_member_is_readable_and_empty(brok
 @pytest.mark.parametrize("body", ["ndjson", "batch"])
 def test_a_batch_fails_if_its_response_reports_errors_although_no_option_names_a_member(brokerless, receiver, body):
     pg = brokerless
-    good = ["", "Ok.", "{}", '{"errors": false}', '{"errors": []}', '{"a": {"errors": true}}', '{"ok": 1}\n{"ok": 1}\n']
-    bad = ['{"errors": true}', '{"errors": ["no"]}', f'{{"took": "{"." * 1000}", "errors": true}}', '{"errors": true, "items": [']
+    good = ["", "Ok.", "{}", '{"errors": false}', '{"errors": []}', '{"a": {"errors": true}}', '{"ok": 1}\n{"ok": 1}\n',
+            json.dumps({"echo": "." * 100_000})]
+    bad = ['{"errors": true}', '{"errors": ["no"]}', f'{{"took": "{"." * 1000}", "errors": true}}', '{"errors": true, "items": [',
+           json.dumps({"errors": True, "echo": "." * 100_000})]
     receiver.answer = lambda request: (200, {}, (good + bad)[int(request.path[2:])].encode())
     for number in range(len(good + bad)):
         create_webhook(pg, receiver, f"w{number:02}", body=body, retry_schedule=[3600])

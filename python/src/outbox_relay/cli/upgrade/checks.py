@@ -181,7 +181,7 @@ RESTING = """
     SELECT format('webhook "%%s"', name), format('it is %%s, with a backlog of %%s', state, backlog), NULL
       FROM jsonb_to_recordset(%(resting)s::jsonb) AS w (name text, state text, backlog bigint)"""
 BATCHES = """
-    SELECT format('webhook "%%s"', name), 'a response that reports "errors", or is too large, fails its batch', NULL
+    SELECT format('webhook "%%s"', name), 'a response that reports "errors" fails its batch', NULL
       FROM destinations
      WHERE kind = 'webhook' AND lower(btrim(options ->> 'body')) IN ('batch', 'ndjson')
        AND coalesce(options ->> 'error_member', options ->> 'items_member') IS NULL"""
