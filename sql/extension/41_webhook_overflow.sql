@@ -113,29 +113,36 @@ COMMENT ON FUNCTION outbox.drop_deliveries IS
     'Internal. For the worker: drops the pending and dead events of a webhook up to this id. Returns their number, and the message '
     'IDs of the pending rows.';
 
--- A webhook needs what its rows name, and at most the IDs from the lowest in its list on. A chunk is rewritten as soon as it has
--- an event that nobody needs, so that one dead letter does not keep the data of its neighbors.
+-- A webhook needs what its rows name, and at most the IDs from the lowest in its list on. A chunk is split as soon as its events
+-- differ in who needs them. So one dead letter neither keeps the data of its neighbors, nor counts with their size.
 CREATE OR REPLACE FUNCTION outbox.sweep_overflow() RETURNS void
     LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     WITH lists (floors) AS MATERIALIZED (
         SELECT jsonb_object_agg(webhook_id, floor) FROM (SELECT webhook_id, min(lowest_id) AS floor FROM outbox.webhook_deferred GROUP BY 1) AS f
-    ), changed AS MATERIALIZED (
-        SELECT highest_id, needed.*
+    ), parts AS MATERIALIZED (
+        SELECT o.highest_id, part.*, part.ids IS NOT DISTINCT FROM o.ids AS is_whole
           FROM (SELECT * FROM outbox.webhook_overflow, lists
                  WHERE EXISTS (SELECT FROM unnest(webhook_ids) AS member WHERE ((floors -> member::text)::bigint <= lowest_id) IS NOT TRUE)
-                OFFSET 0) AS o, LATERAL (
-               SELECT array_agg(DISTINCT webhook_id) AS webhook_ids, array_agg(DISTINCT id) AS ids
-                 FROM (SELECT webhook_id, id FROM unnest(o.webhook_ids) AS webhook_id, unnest(o.ids) AS id WHERE id >= (floors -> webhook_id::text)::bigint
-                       UNION ALL
-                       SELECT webhook_id, event_number FROM outbox.webhook_delivery WHERE event_number = ANY (o.ids)) AS needs) AS needed
-         WHERE (needed.webhook_ids, needed.ids) IS DISTINCT FROM (o.webhook_ids, o.ids)
-    ), emptied AS (
-        DELETE FROM outbox.webhook_overflow WHERE highest_id = ANY (ARRAY(SELECT highest_id FROM changed WHERE ids IS NULL))
+                OFFSET 0) AS o
+          LEFT JOIN LATERAL (
+               SELECT webhook_ids, array_agg(id ORDER BY id) AS ids
+                 FROM (SELECT id, array_agg(DISTINCT webhook_id) AS webhook_ids
+                         FROM (SELECT webhook_id, id FROM unnest(o.webhook_ids) AS webhook_id, unnest(o.ids) AS id
+                                WHERE id >= (floors -> webhook_id::text)::bigint
+                               UNION ALL
+                               SELECT webhook_id, event_number FROM outbox.webhook_delivery WHERE event_number = ANY (o.ids)) AS needs
+                        GROUP BY id) AS events
+                GROUP BY webhook_ids) AS part ON true
+         WHERE (part.webhook_ids, part.ids) IS DISTINCT FROM (o.webhook_ids, o.ids)
+    ), passed AS (
+        UPDATE outbox.webhook_overflow AS o SET webhook_ids = parts.webhook_ids FROM parts WHERE o.highest_id = parts.highest_id AND is_whole
+    ), split AS (
+        DELETE FROM outbox.webhook_overflow WHERE highest_id = ANY (ARRAY(SELECT highest_id FROM parts WHERE NOT is_whole))
+        RETURNING highest_id, stored_at, events
     )
-    UPDATE outbox.webhook_overflow AS o
-       SET webhook_ids = c.webhook_ids, ids = c.ids, lowest_id = c.ids[1], highest_id = c.ids[cardinality(c.ids)],
-           events = CASE c.ids WHEN o.ids THEN o.events ELSE ARRAY(SELECT e FROM unnest(o.events) AS e WHERE e.id = ANY (c.ids)) END
-      FROM changed AS c WHERE o.highest_id = c.highest_id AND c.ids IS NOT NULL
+    INSERT INTO outbox.webhook_overflow
+    SELECT ids[1], ids[cardinality(ids)], stored_at, webhook_ids, ids, ARRAY(SELECT e FROM unnest(events) AS e WHERE e.id = ANY (ids))
+      FROM split JOIN parts USING (highest_id) WHERE ids IS NOT NULL
 $$;
 COMMENT ON FUNCTION outbox.sweep_overflow IS 'Internal. Removes the events from outbox.webhook_overflow that no webhook needs any more.';
 

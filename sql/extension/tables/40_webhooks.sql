@@ -221,5 +221,5 @@ END
 $$;
 COMMENT ON TABLE outbox.webhook_overflow IS
     'The events that webhooks still need after their slice of the log is truncated. Each is stored once.';
-COMMENT ON COLUMN outbox.webhook_overflow.webhook_ids IS 'The webhooks that need any of the events.';
+COMMENT ON COLUMN outbox.webhook_overflow.webhook_ids IS 'The webhooks that need the events, as of the last sweep.';
 COMMENT ON COLUMN outbox.webhook_overflow.ids IS 'Those of the events. Both arrays ascend by id.';

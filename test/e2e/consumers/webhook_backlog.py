@@ -140,18 +140,23 @@ def test_events_outlive_the_log_at_a_webhook_that_is_down_paused_disabled_or_slo
 
 
 def test_dead_letters_beyond_max_backlog_stay_and_keep_only_their_own_events(pg, receiver):
+    create_webhook(pg, receiver, "other")
     create_webhook(pg, receiver, "a", max_backlog=1, requests={"t": "PUT /{entity_id}"})
-    pause(pg, "a")
+    pause(pg, "a", "other")
     pg.execute("SELECT outbox.emit('t', jsonb_build_object('n', n), 'thing', CASE WHEN mod(n, 6) > 0 THEN n::text END)"
                "  FROM generate_series(1, 20) AS n")       # an event without a path is dead immediately
     empty_log(pg)
-    resume(pg)
+    pg.execute("SELECT outbox.resume_destination('webhook', 'a')")
     wait_webhook(pg, "a", "(delivered, dead) = (17, 3)")
+    held = "SELECT name, sum(events) FROM outbox.overflow_held JOIN outbox.webhook USING (webhook_id) GROUP BY 1 ORDER BY 1"
+    wait_until(lambda: pg.execute(held) == [("a", 3), ("other", 20)])
+    resume(pg)
+    receiver.wait(20, "/other")
     wait_until(lambda: pg.execute("SELECT payload ->> 'n' FROM outbox.overflow ORDER BY id") == [("6",), ("12",), ("18",)])
-    assert pg.value("SELECT array_agg(payload::json #>> '{payload, n}' ORDER BY event_id) FROM outbox.dead_letters") == ["6", "12", "18"]
+    assert pg.execute("SELECT payload::json #> '{payload, n}' FROM outbox.dead_letters ORDER BY event_id") == [(6,), (12,), (18,)]
     pg.execute("SELECT outbox.discard_dead('webhook', 'a', older_than => '0')")
     wait_until(lambda: kept(pg) == 0)
-    assert pg.value("SELECT dropped FROM outbox.webhooks") == 0
+    assert pg.value("SELECT sum(dropped) FROM outbox.webhooks") == 0
 
 
 def test_an_event_is_skipped_and_resent_after_it_has_left_the_log(pg, receiver):
