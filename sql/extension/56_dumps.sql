@@ -58,7 +58,9 @@ BEGIN
     SELECT (carried).*
       FROM outbox.unsettled_ids() AS u,
            LATERAL (SELECT ROW(id, u.relay_ids, event_id, event_type, entity_type, entity_id, ordering_key, payload, workspace_id,
-                               project_id, initiator_id, initiator_type, schema_version, headers, created_at)::outbox.carried_event
+                               project_id, initiator_id, initiator_type, schema_version,
+                               jsonb_build_object('outbox-original-xid', xid::text::bigint) || coalesce(headers, '{}'),
+                               created_at)::outbox.carried_event
                       FROM outbox.event AS e WHERE e.id = u.id OFFSET 0) AS whole (carried);
     PERFORM outbox.require_whole_log();
     RAISE SQLSTATE 'OB000';

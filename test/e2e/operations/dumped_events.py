@@ -452,3 +452,18 @@ def test_pg_upgradecluster_carries_the_events_over(make_server, pg_config, broke
     finally:
         for cluster in ("old", "new"):
             run("pg_ctlcluster", version, cluster, "stop", "-m", "immediate", check=False)
+
+
+def test_a_carried_event_has_the_body_that_the_original_sends(brokerless, receiver):
+    pg = brokerless
+    create_webhook(pg, receiver, "w")
+    pause(pg, "outbox.webhooks")
+    for _ in range(2):
+        pg.execute("SELECT outbox.emit('t', '{}', 'thing', '1')")
+    pg.execute("CREATE DATABASE restored")
+    pg.run_client("pg_restore", "--exit-on-error", "-d", "restored", dump(pg))
+    resume(pg, "outbox.webhooks")
+    receiver.wait(2)
+    pg.execute("SELECT outbox.resume_destination('webhook', 'w')", dbname="restored")
+    bodies = [request.body for request in receiver.wait(4)]
+    assert bodies[2:] == bodies[:2]
