@@ -238,6 +238,7 @@ struct Skip {
 
 // What the rows of outbox.webhook_change ask of one webhook, besides a reload.
 struct Request {
+    bool only_skips = true;
     bool resumes = false;
     bool clears_loss = false;
     bool retries_now = false;
@@ -256,6 +257,7 @@ std::map<WebhookId, Request> take_requests()
     for (const auto &[id, retry, retry_now, skip, reason, keeps_loss, cancelled_job, skip_number, drop_through] :
          take()) {
         Request &request = requests[id];
+        request.only_skips &= skip.has_value();
         request.resumes |= retry;
         request.clears_loss |= retry && !keeps_loss;
         request.retries_now |= retry_now;
@@ -269,8 +271,9 @@ std::map<WebhookId, Request> take_requests()
 }
 
 // A skipped event keeps its place in the order, in case it is resent. So all that the list has before it get rows too.
-// Far down a long list, that takes several reloads, between which the other webhooks are served.
-void reach_skipped(Router &router, const Endpoint &endpoint, const Skip &skip, WallTime until)
+// Far down a long list, that takes several steps, between which the other webhooks are served. Returns false if it has
+// left the skip for the next step.
+bool reach_skipped(Router &router, const Endpoint &endpoint, const Skip &skip, WallTime until)
 {
     constexpr int events_per_step = 1000;
     const WebhookId id = endpoint.config.id;
@@ -279,26 +282,25 @@ void reach_skipped(Router &router, const Endpoint &endpoint, const Skip &skip, W
             pg::change(R"sql(
                 INSERT INTO outbox.webhook_change (webhook_id, retry, skip, reason, skip_number) VALUES ($1, false, $2::uuid, $3, $4))sql",
                        {id, skip.event_id, skip.reason, skip.listed_event});
-            return;
+            return false;
         }
         load_deferred(router, endpoint, events_per_step, relay::wall_now());
         router.scheduler().store_queue(id);
         write_changes(router.scheduler());
     }
+    return true;
 }
 
 // Returns how many events it has dropped.
-std::int64_t remove_requested(Router &router, const Endpoint &endpoint, const Request &request, WallTime until)
+std::int64_t remove_requested(Router &router, const Endpoint &endpoint, const Request &request)
 {
     const WebhookId id = endpoint.config.id;
     const auto abandon = [&](const std::vector<std::string> &messages) {
         for (const std::string &message_id : messages)
             router.scheduler().abandon(id, message_id);
     };
-    for (const Skip &skip : request.skips) {
-        reach_skipped(router, endpoint, skip, until);
+    for (const Skip &skip : request.skips)
         abandon(skip_deliveries(router, endpoint.config, skip.event_id, skip.reason));
-    }
     write_changes(router.scheduler());
     for (const std::int64_t job : request.cancelled_jobs)
         abandon(discard_job_deliveries(id, job));
@@ -343,16 +345,23 @@ void load_changed_endpoints(Router &router)
                dropped_at = CASE WHEN NOT $2 THEN dropped_at END
          WHERE webhook_id = $1)sql");
     Scheduler &scheduler = router.scheduler();
-    const std::map<WebhookId, Request> requests = take_requests();
+    std::map<WebhookId, Request> requests = take_requests();
     for (const auto &[id, request] : requests)
         scheduler.store_queue(id);
     write_changes(scheduler);
-    const WallTime until = relay::wall_now() + std::chrono::milliseconds(200);
+    const WallTime until = relay::wall_now() + std::chrono::milliseconds(20);
     std::vector<WebhookId> ids;
     std::map<WebhookId, std::int64_t> dropped;
-    for (const auto &[id, request] : requests) {
-        if (const auto endpoint = scheduler.endpoints().find(id); endpoint != scheduler.endpoints().end())
-            dropped[id] = remove_requested(router, endpoint->second, request, until);
+    for (auto &entry : requests) {
+        const WebhookId id = entry.first;
+        Request &request = entry.second;
+        if (const auto found = scheduler.endpoints().find(id); found != scheduler.endpoints().end()) {
+            std::erase_if(request.skips,
+                          [&](const Skip &skip) { return !reach_skipped(router, found->second, skip, until); });
+            if (request.only_skips && request.skips.empty())
+                continue; // a reload reads all its rows
+            dropped[id] = remove_requested(router, found->second, request);
+        }
         if (request.retries_now)
             make_deliveries_due(id);
         if (request.resumes) {

@@ -162,17 +162,19 @@ def test_dead_letters_beyond_max_backlog_stay_and_keep_only_their_own_events(pg,
 def test_an_event_is_skipped_and_resent_after_it_has_left_the_log(pg, receiver):
     create_webhook(pg, receiver, "a")
     pause(pg, "a")
+    pg.execute("SELECT outbox.emit('other', '{}') FROM generate_series(1, 3000)")      # the skip takes several steps
     emit(pg, 1, 2)
     event_id = pg.value("""SELECT outbox.emit('t', '{"n": 3}', 'thing', '1', event_id => gen_random_uuid())::text""")
     emit(pg, 1, first=4)
     empty_log(pg)
     assert pg.value("SELECT outbox.skip_event('webhook', 'a', %s)", (event_id,))
-    wait_webhook(pg, "a", "(backlog, dead) = (3, 1)")
+    wait_webhook(pg, "a", "(backlog, dead) = (3003, 1)")
     assert pg.execute("SELECT event_id, payload::json #>> '{payload, n}' FROM outbox.dead_letters") == [(event_id, "3")]
     resume(pg)
-    receiver.wait(3)
+    receiver.wait(3003)
     pg.execute("SELECT outbox.resend('webhook', 'a', %s)", (event_id,))
-    assert [(request.json["payload"]["n"], request.headers.get("outbox-late")) for request in receiver.wait(4)] == [
+    requests = [request for request in receiver.wait(3004) if request.json["event_type"] == "t"]
+    assert [(request.json["payload"]["n"], request.headers.get("outbox-late")) for request in requests] == [
         (1, None), (2, None), (4, None), (3, "true")]
 
 
