@@ -72,7 +72,7 @@ void Scheduler::note_transform_versions(const std::function<std::int64_t(const O
     const Endpoint *previous = nullptr;
     for (const auto &[endpoint, position] : transforming_)
         if (std::exchange(previous, endpoint) != endpoint)
-            endpoint->transform_version = version_of(endpoint->config.options) | 1; // a result never has 0
+            endpoint->transform_version = version_of(endpoint->config.options) | 1; // 0 if it was missing just now
 }
 
 // Works ahead of the requests, so that one commit serves many. An event that has failed before waits until it is the

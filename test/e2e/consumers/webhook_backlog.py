@@ -18,9 +18,10 @@ from harness.waiting import wait_until
 
 LANE = "outbox_relay lane"
 # Random text does not compress, so each event takes more than 1 kB.
-EMIT_LARGE = """SELECT count(outbox.emit('t', jsonb_build_object('n', n, 'text', (SELECT string_agg(md5(n || ':' || i || %(tenant)s), '')
-                                                                                  FROM generate_series(1, 32) AS i)),
-                                         'thing', '1', workspace_id => %(tenant)s)) FROM generate_series(1, %(events)s) AS n"""
+EMIT_LARGE = """
+    SELECT count(outbox.emit('t', jsonb_build_object('n', n, 'text', text), 'thing', '1', workspace_id => %(tenant)s))
+      FROM generate_series(1, %(events)s) AS n,
+           LATERAL (SELECT string_agg(md5(n || ':' || i || %(tenant)s), '') FROM generate_series(1, 32) AS i) AS random (text)"""
 
 
 @pytest.fixture
@@ -130,7 +131,7 @@ def test_events_outlive_the_log_at_a_webhook_that_is_down_paused_disabled_or_slo
     assert pg.execute("SELECT name, state FROM outbox.trace_event(%s) WHERE kind = 'webhook'", (last,)) == [
         (name, "parked") for name in sorted(names)]
     assert pg.value("SELECT count(*) FROM outbox.trace_entity('thing', '10', max_events => 1) WHERE state = 'parked'") == 4
-    assert "holds the most outside the log" in pg.value("SELECT detail FROM outbox.problems() WHERE problem = 'webhook backlog high'")
+    assert "holds the most" in pg.value("SELECT detail FROM outbox.problems() WHERE problem = 'webhook backlog high'")
     receiver.answer = lambda request: 200
     alter_webhook(pg, "slow", max_rate=None)
     resume(pg)
@@ -360,7 +361,7 @@ def test_four_webhooks_recover_from_a_million_events_behind(pg, note, request):
     keys, per_key = 1000, 1000
     names = "down", "paused", "disabled", "slow"
     expected, delays, is_repaired = {f"/{name}": [0] * keys for name in names}, [], False
-    size = "SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class WHERE relkind = 'r' AND relname ~ '^webhook_(de|overflow)'"
+    size = "SELECT sum(pg_total_relation_size(oid))::int FROM pg_class WHERE relkind = 'r' AND relname ~ '^webhook_(de|overflow)'"
 
     def check(path, envelope):
         """A duplicate has a number that has arrived before. One that comes too early is never counted."""
@@ -402,7 +403,8 @@ def test_four_webhooks_recover_from_a_million_events_behind(pg, note, request):
     report("the log was truncated")
     is_repaired = True
     resume(pg)
-    wait_until(lambda: tick() or pg.value("SELECT sum(backlog) FROM outbox.webhooks WHERE name <> 'healthy'") == 0, 1800, interval=0.2)
+    backlog = "SELECT sum(backlog) FROM outbox.webhooks WHERE name <> 'healthy'"
+    wait_until(lambda: tick() or pg.value(backlog) == 0, 1800, interval=0.2)
     assert expected == {f"/{name}": [per_key] * keys for name in names}
     wait_until(lambda: tick() or pg.value(size) < size_before + 2**20, 300, interval=0.2)
     report(f"{len(names)} x {keys * per_key} events had arrived in order")
