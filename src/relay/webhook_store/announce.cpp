@@ -68,7 +68,7 @@ void write_to_log(const Notice &notice)
         return pg::warn(subject + " has a dead delivery: " + detail, relay::dead_letters_hint);
     case Notice::Kind::dropping:
         return pg::warn(subject + " drops events, because " + detail,
-                        "Fix the endpoint, and then replay or backfill what it lacks.");
+                        "Backfill what it lacks. To lose no more, repair or resume it, or raise max_retained.");
     case Notice::Kind::held:
         return pg::warn(subject + " waits at an event with a tenant",
                         R"(Give it a "workspace_id" or "project_id", or "critical": true if it may see all tenants.)");
