@@ -314,11 +314,11 @@ def test_a_slice_that_max_retained_has_spared_after_all_keeps_its_events(pg, rec
     pg.execute("SELECT outbox.pause_destination('relay', 'outbox.webhooks')")
     pg.set(outbox_relay__retention="1s")
     pg.execute(EMIT_LARGE, {"tenant": "a", "events": 1000})
-    wait_until(lambda: pg.execute("SELECT FROM outbox.slice WHERE until IS NOT NULL"))
+    wait_until(lambda: pg.execute("SELECT 1 FROM outbox.slice WHERE until IS NOT NULL"))
     with pg.connect(autocommit=False) as reader:
         reader.execute("SELECT FROM outbox.event LIMIT 1")      # the slice is released, but cannot be truncated
         pg.set(outbox_relay__max_retained="1MB")
-        wait_until(lambda: pg.execute("SELECT FROM outbox.slice_release WHERE released_at IS NOT NULL"))
+        wait_until(lambda: pg.execute("SELECT 1 FROM outbox.slice_release WHERE released_at IS NOT NULL"))
         pg.execute("SELECT outbox.resume_destination('relay', 'outbox.webhooks')")
         wait_webhook(pg, "a", "backlog = 1000")
     empty_log(pg)
@@ -398,7 +398,7 @@ def test_four_webhooks_recover_from_a_million_events_behind(pg, note, request):
     for first in range(0, keys * per_key, 10_000):
         pg.execute(f"INSERT INTO item SELECT i, mod(i, {keys}), md5(i::text) FROM generate_series({first}, {first + 9999}) AS i")
         tick()
-    wait_until(lambda: tick() or not pg.execute("SELECT FROM outbox.event WHERE event_type <> 't' LIMIT 1"), 300, interval=0.2)
+    wait_until(lambda: tick() or not pg.execute("SELECT 1 FROM outbox.event WHERE event_type <> 't' LIMIT 1"), 300, interval=0.2)
     assert pg.value("SELECT sum(cardinality(ids)) FROM outbox.webhook_overflow") == keys * per_key
     report("the log was truncated")
     is_repaired = True

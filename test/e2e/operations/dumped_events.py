@@ -251,7 +251,8 @@ def test_a_dormant_default_adds_no_events(start_installed):
 def test_an_event_is_carried_whole_and_chosen_ids_stay_taken(pg, restore):
     emit = """SELECT outbox.emit('t', (SELECT jsonb_agg(md5) FROM a.first WHERE md5 < '1'), 'e', 'i', 'o', 'w', 'p', 'u', 'SYSTEM',
                                  '3', '{"h": 1}', %s)"""
-    events = "SELECT to_jsonb(e) - 'xid' - 'slice' FROM outbox.event AS e WHERE event_id = %s"
+    events = """SELECT to_jsonb(e) - 'xid' - 'slice' #- '{headers, outbox-original-xid}',
+                       coalesce(headers ->> 'outbox-original-xid', xid::text) FROM outbox.event AS e WHERE event_id = %s"""
     delivered, pending = uuid.uuid4(), uuid.uuid4()
     pg.execute(emit, (delivered,))
     consume(pg)

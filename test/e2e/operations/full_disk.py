@@ -107,7 +107,7 @@ def test_a_slice_whose_events_find_no_room_in_the_overflow_holds_up_no_other(pg)
                          outbox.pause_destination('webhook', 'a')""")
     pg.execute("""SELECT outbox.emit('kept', (SELECT to_jsonb(string_agg(md5(n || ':' || i), '')) FROM generate_series(1, 50) AS i))
                     FROM generate_series(1, 6000) AS n""")
-    wait_until(lambda: pg.execute("SELECT FROM outbox.slice WHERE until IS NOT NULL"))
+    wait_until(lambda: pg.execute("SELECT 1 FROM outbox.slice WHERE until IS NOT NULL"))
     pg.execute("SELECT outbox.emit('kept', '{}')")      # this one fits into the reserve
     with filled_by_an_application(pg):
         pg.set(outbox_relay__retention="1s")
