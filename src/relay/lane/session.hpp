@@ -73,6 +73,8 @@ class Session : protected Intake {
     void look_ahead() { log_.look_ahead(); }
     // Reads at most one chunk from each source. False: there was nothing to read.
     bool read();
+    // The last read has left events in the log.
+    bool is_behind() const { return !log_.caught_up(); }
     // The session only waits for what is in flight: deliver() must send nothing new.
     bool yielding() const { return yielding_; }
     // The ledger reflects every change of the relay that has been committed.

@@ -35,7 +35,8 @@ using transport::remote::SenderError;
 // Fan-out stays one round ahead of the requests, which spares fast endpoints the list. A slower round is stored.
 constexpr std::size_t round_size = 256;
 constexpr auto round_time = 40ms;
-constexpr auto load_interval = 5ms; // between loads from the table, and the most time that they take
+constexpr auto load_interval = 5ms;            // between loads from the table, and the most time that they take
+constexpr auto busy_catch_up_interval = 200ms; // while new events wait in the log
 constexpr auto change_interval = 50ms;
 constexpr auto show_interval = 10ms; // a slow receiver wakes the lane for each response
 
@@ -91,6 +92,7 @@ class WebhookSession final : public Session {
     }
     void fan_out(const Now &now);
     void transform();
+    Time next_catch_up() const;
     void catch_up();
     void keep_parked_events();
     Time store_deadline() const;
@@ -108,6 +110,7 @@ class WebhookSession final : public Session {
     std::size_t in_round_ = 0;
     Time round_began_{};
     Time stored_at_{};
+    Time caught_up_at_{};
     Time shown_at_{};
     Time changes_checked_at_{};
 };
@@ -247,10 +250,21 @@ void WebhookSession::transform()
     pg::call([] { XLogFlush(XactLastCommitEnd); });
 }
 
+// New events go first, or the endpoints that are behind would keep all others waiting.
+Intake::Time WebhookSession::next_catch_up() const
+{
+    if (yielding() || scheduler_.catching_up() == 0)
+        return Time::max();
+    return is_behind() ? caught_up_at_ + busy_catch_up_interval : Time{};
+}
+
 void WebhookSession::catch_up()
 {
     const Now now = Now::read();
-    for (std::size_t left = yielding() ? 0 : scheduler_.catching_up();
+    if (now.steady < next_catch_up())
+        return;
+    caught_up_at_ = now.steady;
+    for (std::size_t left = scheduler_.catching_up();
          left > 0 && !scheduler_.must_write() && Clock::now() < now.steady + load_interval; --left) {
         const webhook::Endpoint &endpoint = scheduler_.next_to_catch_up();
         const int room = scheduler_.room(endpoint);
@@ -271,10 +285,9 @@ Intake::Time WebhookSession::store_deadline() const
 {
     if (scheduler_.must_write())
         return {};
-    if (scheduler_.wants_load() || (scheduler_.catching_up() > 0 && !yielding()))
-        return stored_at_ + load_interval;
-    return claims_.unsettled() > 0 && scheduler_.unrecorded() > 0 ? std::max(round_began_, stored_at_) + round_time
-                                                                  : Time::max();
+    const Time load = std::max(stored_at_ + load_interval, scheduler_.wants_load() ? Time{} : next_catch_up());
+    const bool holds_round = claims_.unsettled() > 0 && scheduler_.unrecorded() > 0;
+    return holds_round ? std::min(load, std::max(round_began_, stored_at_) + round_time) : load;
 }
 
 void WebhookSession::store(bool reload)

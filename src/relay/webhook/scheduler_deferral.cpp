@@ -15,6 +15,9 @@ namespace {
 constexpr std::int64_t usual_max_rows = 100'000;
 constexpr int events_per_look = 5 * Scheduler::ids_per_page;
 constexpr int events_without_memory = 32;
+// Rows are slow to write, and a new event waits for those before it. Beyond so many in a checkpoint, events are
+// deferred.
+constexpr std::size_t max_new_rows = 100;
 
 } // namespace
 
@@ -58,8 +61,9 @@ bool Scheduler::hold_for(WebhookId id, const log::EventView &event, WallTime now
 bool Scheduler::admit(WebhookId id, const log::EventView &event, WallTime now)
 {
     Endpoint &endpoint = endpoints_.at(id);
-    if (!hold_for(id, event, now) &&
-        (event.event_type == ping_type || (endpoint.state.deferred == 0 && room(endpoint) > 0)))
+    const bool has_room = endpoint.state.deferred == 0 && room(endpoint) > 0 &&
+                          (endpoint.all_in_memory() || changes_.inserted.size() < max_new_rows);
+    if (!hold_for(id, event, now) && (has_room || event.event_type == ping_type))
         return true;
     changes_.touched.insert(id);
     append_to_list(endpoint, event.id.value);

@@ -111,7 +111,9 @@ def test_a_slice_whose_events_find_no_room_in_the_overflow_holds_up_no_other(pg)
     pg.execute("SELECT outbox.emit('kept', '{}')")      # this one fits into the reserve
     with filled_by_an_application(pg):
         pg.set(outbox_relay__retention="1s")
-        wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event WHERE event_type = 'kept'") == 0, 60)
+        wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event") == 6000, 60)
+    subprocess.run(["mount", "-o", "remount,size=160m", pg.data / "base"], check=True)
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event") == 0)
     assert pg.value("SELECT count(*) FROM outbox.overflow") == 6001
 
 
