@@ -255,7 +255,7 @@ Intake::Time WebhookSession::next_catch_up() const
 {
     if (yielding() || scheduler_.catching_up() == 0)
         return Time::max();
-    return is_behind() ? caught_up_at_ + busy_catch_up_interval : Time{};
+    return is_behind() || claims_.unsettled() > 0 ? caught_up_at_ + busy_catch_up_interval : Time{};
 }
 
 void WebhookSession::catch_up()
