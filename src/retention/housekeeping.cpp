@@ -163,7 +163,7 @@ void Housekeeping::keep()
     step(&forget_vacated_names);
     if (worker::notes::add(overflow_is_tended, looks_per_sweep * interval(), interval().count())) {
         step(&retention::tend_overflow);
-        step(&retention::shrink_webhook_tables);
+        step([] { retention::shrink_webhook_tables(10 * looks_per_sweep * interval()); });
     }
     retention::record_history_if_due();
     if (obstacle)

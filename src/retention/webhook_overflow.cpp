@@ -2,6 +2,7 @@
 
 #include "pg/typed_query.hpp"
 #include "worker/disk_reserve.hpp"
+#include "worker/notes.hpp"
 #include "worker/worker.hpp"
 
 namespace outbox::retention {
@@ -75,17 +76,20 @@ void tend_overflow()
     });
 }
 
-// VACUUM shrinks a table, but not its indexes. Those of an empty table are rebuilt in a moment.
-void shrink_webhook_tables()
+// VACUUM does not shrink indexes, and does not come back for the last few dead rows. CLUSTER rewrites an empty table in
+// a moment. Unlike TRUNCATE, it keeps the rows that a running dump still sees, and is not sent to logical subscribers.
+void shrink_webhook_tables(std::chrono::milliseconds rest)
 {
-    constexpr const char *is_hollow =
-        "SELECT WHERE pg_relation_size($1::regclass) = 0 AND pg_indexes_size($1::regclass) > 256 * 1024";
-    for (const std::string table : {"outbox.webhook_overflow", "outbox.webhook_deferred", "outbox.webhook_delivery"})
+    for (const std::string name : {"webhook_overflow", "webhook_deferred", "webhook_delivery"})
         relay::in_transaction("shrinking the tables of webhooks", [&] {
-            if (pg::select<>(is_hollow, {table}).empty())
+            const std::string table = "outbox." + name;
+            const std::string is_hollow =
+                "SELECT WHERE pg_total_relation_size($1::regclass) > 512 * 1024 AND NOT EXISTS (TABLE " + table + ")";
+            if (worker::notes::find("shrunk " + name) || pg::select<>(is_hollow, {table}).empty())
                 return;
             pg::query("LOCK " + table + " NOWAIT");
-            pg::query("REINDEX TABLE " + table);
+            pg::query("CLUSTER " + table + " USING " + name + "_pkey");
+            worker::notes::add("shrunk " + name, rest);
         });
 }
 

@@ -354,7 +354,6 @@ def quick_receiver(answer):
 
 
 @pytest.mark.long
-@pytest.mark.server(autovacuum_naptime="5s")
 def test_four_webhooks_recover_from_a_million_events_behind(pg, note, request):
     stack = ExitStack()
     request.addfinalizer(stack.close)
@@ -375,7 +374,7 @@ def test_four_webhooks_recover_from_a_million_events_behind(pg, note, request):
         return 200, 0.5 if path == "/slow" and not is_repaired else 0
 
     def tick():
-        pg.execute("SELECT outbox.emit('t', jsonb_build_object('at', %s::float8))", (time.time(),))
+        pg.execute("SELECT outbox.emit('t', jsonb_build_object('at', extract(epoch FROM clock_timestamp())))")
 
     def report(phase):
         percentiles = quantiles(delays, n=100)
@@ -406,7 +405,7 @@ def test_four_webhooks_recover_from_a_million_events_behind(pg, note, request):
     backlog = "SELECT sum(backlog) FROM outbox.webhooks WHERE name <> 'healthy'"
     wait_until(lambda: tick() or pg.value(backlog) == 0, 1800, interval=0.2)
     assert expected == {f"/{name}": [per_key] * keys for name in names}
-    wait_until(lambda: tick() or pg.value(size) < size_before + 2**20, 300, interval=0.2)
+    wait_until(lambda: tick() or pg.value(size) < size_before + 2**20, 120, interval=0.2)
     report(f"{len(names)} x {keys * per_key} events had arrived in order")
     peak = memory.finish() // 2**20
     note(f"the tables had {size_before / 2**20:.1f} MB at the start; peak memory of the lane {peak} MB")

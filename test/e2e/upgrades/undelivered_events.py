@@ -85,7 +85,7 @@ def test_stored_transformed_and_deferred_deliveries_outlive_the_update_and_the_l
     pg.execute("DROP EXTENSION outbox_relay")
     pg.bin = releases.programs(releases.LATEST)
     pg.restart().execute("""CREATE EXTENSION outbox_relay; SELECT outbox.force_drop_relay('default');
-                            CREATE FUNCTION halves(event jsonb) RETURNS SETOF jsonb LANGUAGE sql AS $$
+                            CREATE FUNCTION halves(event jsonb, destination text) RETURNS SETOF jsonb LANGUAGE sql AS $$
                                 SELECT jsonb_build_object('payload', event -> 'payload', 'half', half, 'luck', random())
                                   FROM generate_series(1, 2) AS half $$""")
     receiver.answer = lambda request: 500
