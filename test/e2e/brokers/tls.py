@@ -84,7 +84,7 @@ def use_foreign_server(stage, port, ca, **options):
     stage.pg.execute(f"""
         CREATE SERVER secure FOREIGN DATA WRAPPER outbox_relay OPTIONS ({listed});
         CREATE USER MAPPING FOR PUBLIC SERVER secure OPTIONS (user 'guest', password 'guest');
-        SELECT outbox.alter_relay('default', '{{"server": "secure"}}')""")
+        SELECT outbox.alter_relay('default', '{{"server": "secure", "routing_key": "{{event_type}}"}}')""")
 
 
 def assert_fails_with(stage, *reasons):
