@@ -115,7 +115,8 @@ def test_a_column_that_an_older_catalog_lacks_is_left_out(log):
     with log.connect() as session:
         session.execute(EMIT, (1,))
         # The members that read these columns would take the whole extension with them.
-        log.execute("ALTER EXTENSION outbox_relay DROP FUNCTION outbox.events(text)")
+        for function in "events", "event_to_keep", "events_for_webhooks":
+            log.execute(f"ALTER EXTENSION outbox_relay DROP FUNCTION outbox.{function}")
         log.execute("ALTER EXTENSION outbox_relay DROP VIEW outbox.outbox")
         log.execute("ALTER TABLE outbox.event DROP COLUMN workspace_id CASCADE, DROP COLUMN headers CASCADE")
         session.execute("SELECT outbox.emit('t', '{\"n\": 2}', workspace_id => 'w', project_id => 'p')")

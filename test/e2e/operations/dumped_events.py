@@ -99,6 +99,8 @@ def restore(make_server):
         copy = make_server(**LOOPBACK, **settings).start()
         copy.execute("CREATE ROLE app LOGIN; CREATE ROLE backup")
         copy.run_client("pg_restore", "--exit-on-error", "-j4", "-d", "postgres", path)
+        # outbox.verify() starts with the minute in which the log was made, and the dump's events may be of the one before.
+        copy.execute("UPDATE outbox.slice SET since = since - interval '1 hour'")
         return copy
 
     return into_new_server
