@@ -88,7 +88,7 @@ void shrink_webhook_tables(std::chrono::milliseconds rest)
             if (worker::notes::find("shrunk " + name) || pg::select<>(is_hollow, {table}).empty())
                 return;
             pg::query("LOCK " + table + " NOWAIT");
-            pg::query("CLUSTER " + table + " USING " + name + "_pkey");
+            pg::query(("CLUSTER " + table).append(" USING ").append(name).append("_pkey"));
             worker::notes::add("shrunk " + name, rest);
         });
 }

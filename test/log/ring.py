@@ -17,6 +17,7 @@ def claim(log):
     log.execute(EMIT)
     claim.before = log.value(SNAPSHOT)
     log.execute("UPDATE outbox.slice SET writing = slice = 1, until = CASE slice WHEN 0 THEN now() - interval '1 year' END")
+    log.execute("INSERT INTO outbox.slice_release VALUES (0, '{1, 2}', '{}', now())")
     return claim
 
 

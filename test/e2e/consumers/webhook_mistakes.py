@@ -33,6 +33,8 @@ def test_a_likely_mistake_gets_one_warning(brokerless, receiver):
         assert [str(expected) in each for each in said] == [True] * bool(expected), (options, said)
     brokerless.execute("SELECT outbox.pause_destination('webhook', 'first'); INSERT INTO t VALUES (1)")
     wait_webhook(brokerless, "first", "backlog = 1")
+    brokerless.execute("SELECT outbox.skip_event('webhook', 'first', event_id::text) FROM outbox.event")
+    wait_webhook(brokerless, "first", "dead = 1")       # an untried event gets the rules of a mirror in its turn
     older, replay = roles.warnings(brokerless, "postgres", """
         SELECT outbox.alter_webhook('first', '{"mirror": true, "entities": "t"}');
         SELECT outbox.replay('outbox.webhooks', '{"webhook": "first", "from": "beginning"}')""")
