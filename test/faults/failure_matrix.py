@@ -6,64 +6,23 @@ This prints the whole matrix:
     cd test && /usr/bin/python3 -m pytest faults/failure_matrix.py -m '' -n 3
 """
 
-import json
 import os
 import re
 import time
-from contextlib import ExitStack, suppress
 from functools import partial
 
 import pytest
 
-from harness.breakable import KINDS, NAME, OTHER, BatchWebhook, Inbox, Kafka, RabbitMQ, Redis, Webhook
-from harness.clock import Clock
-from harness.lockstep import DISTURBANCES, Lockstep
+from harness.breakable import KINDS, OTHER, BatchWebhook, Inbox, Kafka, RabbitMQ, Redis, Webhook
+from harness.lockstep import DISTURBANCES
+from harness.situations import (DAY, HOUR, MINUTE, alter, assert_no_faults, expect_health, expect_order, health, keys,
+                                require_arrival, run_situation, wait_first_failure, within)
 from harness.waiting import wait_until
 
-MINUTE, HOUR, DAY = 60, 3600, 86400
 LATE = 6 * MINUTE       # for outbox.health()
 STEPS_A_DAY = 30        # each allows one retry, and an event has 20 attempts
 RECOVERY = 90
 QUEUE_TTL = 15          # real seconds, because the broker's clock does not move
-
-
-def keys(prefix, count):
-    return [f"{prefix} {number}" for number in range(count)]
-
-
-def within(seconds, condition, interval=0.1):
-    with suppress(AssertionError):
-        return wait_until(condition, seconds, interval=interval)
-
-
-def require_arrival(it, events, what, seconds=MINUTE):
-    if not within(seconds, lambda: set(events) <= set(it.arrived())):
-        state = it.execute("SELECT state, last_error FROM outbox.destinations WHERE name = %s", NAME)[0]
-        raise AssertionError(f"{len(set(events) - set(it.arrived()))} of {len(events)} {what} did not arrive in time: {state}")
-
-
-def expect_order(it):
-    newest = {}
-    for key, number in it.arrived():
-        it.expect(number > newest.get(key, 0), "a key's events arrived out of order")
-        newest[key] = number
-
-
-def health(it):
-    return it.execute("SELECT status, reasons FROM outbox.health()")[0]
-
-
-def expect_health(it, when, statuses, cause=None):
-    def is_right():
-        status, reasons = health(it)
-        return status in statuses and (cause is None or any(NAME in reason and cause in reason for reason in reasons))
-
-    if not within(5, is_right, interval=0.4):
-        it.faults.append(f"{when}, health is not {' or '.join(statuses)} with the cause {cause!r}: {health(it)}")
-
-
-def wait_first_failure(it):
-    wait_until(it.failures, MINUTE, "an event fails", interval=0.1)
 
 
 def advance(world, it, seconds, failing_key):
@@ -301,8 +260,7 @@ CORE = [(an_outage, "restart")]
 
 @pytest.fixture
 def run(make_server):
-    """run(situation, {label: class}, broker): returns the destinations by label, with their faults."""
-    def run_situation(situation, kinds, broker, disturbance="undisturbed", **settings):
+    def run_in_order(situation, kinds, broker, disturbance="undisturbed", **settings):
         def script(world, it):
             require_arrival(it, it.emit(["first"]), "events before the failures", 30)
             world.meet()
@@ -310,24 +268,10 @@ def run(make_server):
             expect_order(it)
 
         # Each jump of the clock would start autovacuum in every database.
-        pg = make_server(installed=True, autovacuum="off", outbox_relay__webhook_allowed_networks="127.0.0.1/32",
-                         log_line_prefix="%m %e [%p] %b %d ",
-                         **SETTINGS.get(situation, {}), **settings)
-        clock = Clock(pg)
-        pg.start().install().execute("SELECT outbox.drop_relay('default')")
-        pg.set(outbox_relay__amqp_url=broker.url())
-        with ExitStack() as resources:
-            destinations = {label: kind(pg, broker, resources) for label, kind in kinds.items()}
-            Lockstep(pg, clock, disturbance).run(script, list(destinations.values()))
-            pg.stop()
-        return destinations
+        return run_situation(make_server, script, kinds, broker, disturbance, autovacuum="off", **SETTINGS.get(situation, {}),
+                             **settings)
 
-    return run_situation
-
-
-def assert_no_faults(destinations):
-    if faults := [f"{label}: {fault}" for label, it in destinations.items() for fault in it.faults]:
-        pytest.fail("\n".join(faults), pytrace=False)
+    return run_in_order
 
 
 def judge_row(run, broker, record_property, row, situation, disturbance, excused, **settings):
@@ -408,10 +352,6 @@ def test_a_classic_queue_on_a_stopped_node_uses_no_attempts(run, cluster):
 
 def some_kinds(*labels):
     return {label: KINDS[label] for label in labels}
-
-
-def alter(it, **options):
-    it.execute(f"SELECT outbox.alter_{'inbox' if isinstance(it, Inbox) else 'relay'}(%s, %s)", NAME, json.dumps(options))
 
 
 @pytest.mark.long

@@ -1,5 +1,6 @@
 """An HTTP server on loopback that records webhook requests."""
 
+import asyncio
 import json
 import socket
 import ssl
@@ -7,6 +8,7 @@ import struct
 import threading
 import time
 from collections.abc import Callable
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -96,6 +98,34 @@ class Receiver(ThreadingHTTPServer):
     def close(self):
         self.shutdown()
         self.server_close()
+
+
+@contextmanager
+def quick_receiver(answer):
+    """Yields its URL. The usual receiver would need half an hour for millions of requests.
+
+    answer(path, envelope) returns a status and a delay. The status None ends the connection.
+    """
+    class Connection(asyncio.Protocol):
+        def connection_made(self, transport):
+            self.transport, self.data = transport, b""
+
+        def data_received(self, data):
+            self.data += data
+            head, _, body = self.data.partition(b"\r\n\r\n")
+            if body and len(body) == int(head.lower().split(b"content-length:")[1].split()[0]):
+                self.data = b""
+                status, delay = answer(head.split()[1].decode(), json.loads(body))
+                if status is None:
+                    self.transport.abort()
+                else:
+                    loop.call_later(delay, self.transport.write, b"HTTP/1.1 %d x\r\ncontent-length: 0\r\n\r\n" % status)
+
+    loop = asyncio.new_event_loop()
+    server = loop.run_until_complete(loop.create_server(Connection, "127.0.0.1", 0))
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    loop.call_soon_threadsafe(lambda: server.close() or loop.stop())
 
 
 def reset(connection):

@@ -1,10 +1,7 @@
 """A webhook's backlog is a list of IDs. Its events outlive the log, and only max_retained drops any."""
 
-import asyncio
-import json
-import threading
 import time
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from statistics import quantiles
 from types import SimpleNamespace
 
@@ -13,7 +10,7 @@ import pytest
 from harness import sources
 from harness.handlers import emit
 from harness.memory import PeakMemory
-from harness.receiver import alter_webhook, create_webhook, first_arrivals, in_order, reset, wait_webhook
+from harness.receiver import alter_webhook, create_webhook, first_arrivals, in_order, quick_receiver, reset, wait_webhook
 from harness.waiting import wait_until
 
 LANE = "outbox_relay lane"
@@ -323,34 +320,6 @@ def test_a_slice_that_max_retained_has_spared_after_all_keeps_its_events(pg, rec
         wait_webhook(pg, "a", "backlog = 1000")
     empty_log(pg)
     assert kept(pg) == 1000
-
-
-@contextmanager
-def quick_receiver(answer):
-    """Yields its URL. The usual receiver would need half an hour for millions of requests.
-
-    answer(path, envelope) returns a status and a delay. The status None ends the connection.
-    """
-    class Connection(asyncio.Protocol):
-        def connection_made(self, transport):
-            self.transport, self.data = transport, b""
-
-        def data_received(self, data):
-            self.data += data
-            head, _, body = self.data.partition(b"\r\n\r\n")
-            if body and len(body) == int(head.lower().split(b"content-length:")[1].split()[0]):
-                self.data = b""
-                status, delay = answer(head.split()[1].decode(), json.loads(body))
-                if status is None:
-                    self.transport.abort()
-                else:
-                    loop.call_later(delay, self.transport.write, b"HTTP/1.1 %d x\r\ncontent-length: 0\r\n\r\n" % status)
-
-    loop = asyncio.new_event_loop()
-    server = loop.run_until_complete(loop.create_server(Connection, "127.0.0.1", 0))
-    threading.Thread(target=loop.run_forever, daemon=True).start()
-    yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-    loop.call_soon_threadsafe(lambda: server.close() or loop.stop())
 
 
 @pytest.mark.long
