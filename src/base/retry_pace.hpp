@@ -1,0 +1,42 @@
+// Limits the work that a lane spends on parked events which keep failing. Plain data; it reads no clock.
+//
+// A route backs off only while nothing succeeds. If one tenant's events fail beside the successes of others, tens of
+// thousands may be due all the time. So after a failure, only a few are loaded, and one more for each success. And once
+// their failures outnumber their successes by a burst, they are tried at a fixed rate. New events are not limited.
+#pragma once
+
+#include "base/failure_policy.hpp"
+
+#include <algorithm>
+
+namespace outbox {
+
+class RetryPace {
+  public:
+    using Time = FailurePolicy::Time;
+    static constexpr std::size_t smallest_load = 16;
+    static constexpr std::chrono::milliseconds time_per_failure{20};
+    static constexpr auto burst_time = 100 * time_per_failure;
+
+    // Both are for events that were parked, whether they had been tried before or not.
+    void failed(Time now)
+    {
+        load_ = smallest_load;
+        rests_until_ = std::clamp(rests_until_ + time_per_failure, now - burst_time, now + burst_time);
+    }
+    void succeeded()
+    {
+        load_ += load_ == 0 ? 0 : 1;
+        rests_until_ = std::max(rests_until_ - time_per_failure, Time{});
+    }
+
+    std::size_t load_size(std::size_t wanted) const { return load_ == 0 ? wanted : std::min(load_, wanted); }
+    // A longer rest is from a clock that was set back.
+    Time next_load(Time now) const { return rests_until_ > now + burst_time ? now : rests_until_; }
+
+  private:
+    std::size_t load_ = 0; // 0: no limit
+    Time rests_until_{};
+};
+
+} // namespace outbox
