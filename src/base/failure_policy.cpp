@@ -243,13 +243,17 @@ FailurePolicy FailurePolicy::from_times(Time failing_since, Time outage_since, T
     return policy;
 }
 
+// A low limit must not make a short outage deadly, so it applies only to failures that are the event's own.
 AttemptLimit::Verdict AttemptLimit::after_failure(int attempts, Fault fault, bool has_extra_try) const
 {
-    if (fault == Fault::destination && !is_strict)
+    if (fault == Fault::destination)
         return {std::max(attempts, 1), false, retry_delay(1)};
-    if (has_extra_try && !is_strict && retry_delay(attempts + 1) > FailurePolicy::longest_probe_wait)
-        return {attempts, false, FailurePolicy::longest_probe_wait};
-    return {attempts + 1, attempts + 1 >= max_attempts, retry_delay(attempts + 1)};
+    const bool is_last =
+        attempts + 1 >= (fault == Fault::event ? max_attempts : std::max(max_attempts, default_attempts));
+    const std::chrono::seconds delay = retry_delay(attempts + 1);
+    if (has_extra_try && (is_last || delay > FailurePolicy::longest_probe_wait))
+        return {std::max(attempts, 1), false, std::min(delay, FailurePolicy::longest_probe_wait)};
+    return {attempts + 1, is_last, delay};
 }
 
 } // namespace outbox

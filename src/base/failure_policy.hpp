@@ -164,13 +164,10 @@ struct RoutePolicy {
 };
 using RoutePolicies = std::array<RoutePolicy, 8>;
 
-// The attempts of an event at a handler, transform, consumer or inbox.
+// The attempts of an event at a relay, consumer or inbox.
 struct AttemptLimit {
-    int max_attempts = 20;
-    // The user has chosen the limit, so it bounds the calls for an event even in an outage. Each event then keeps its
-    // own schedule, and the caller does not back off.
-    bool is_strict = false;
-    bool operator==(const AttemptLimit &) const = default;
+    static constexpr int default_attempts = 20;
+    int max_attempts = default_attempts;
 
     struct Verdict {
         int attempts;

@@ -34,11 +34,11 @@ class TryOrder {
 
     // Calls `read` for each kind that may be tried now, until one returns true. Otherwise returns when the backoff
     // allows a kind that it has held back, or Time::max().
-    static Time take_turns(const FailurePolicy &policy, bool backs_off, SearchPace pace, Time now, const auto &read)
+    static Time take_turns(const FailurePolicy &policy, SearchPace pace, Time now, const auto &read)
     {
         Time next_probe = Time::max();
         for (const Try kind : {policy.turn(), policy.turn() == Try::first ? Try::retry : Try::first})
-            if (const Time allowed_at = policy.next_try(kind, now, pace); backs_off && allowed_at > now)
+            if (const Time allowed_at = policy.next_try(kind, now, pace); allowed_at > now)
                 next_probe = std::min(next_probe, allowed_at);
             else if (read(kind))
                 break;

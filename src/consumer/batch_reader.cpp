@@ -123,13 +123,12 @@ void BatchReader::reconsider_failures()
 // If there is nothing to deliver, the summary says when a waiting client must look again.
 void BatchReader::read_in_turns()
 {
-    batch_.backs_off = policy_.is_backing_off() && !rules_.attempt_limit().is_strict;
+    batch_.backs_off = policy_.is_backing_off();
     summary_.none_due_until = {};
-    const relay::WallTime next_probe =
-        TryOrder::take_turns(policy_, batch_.backs_off, client_pace, now_, [&](Try kind) {
-            read_turn(kind);
-            return !batch_.deliveries.empty();
-        });
+    const relay::WallTime next_probe = TryOrder::take_turns(policy_, client_pace, now_, [&](Try kind) {
+        read_turn(kind);
+        return !batch_.deliveries.empty();
+    });
     if (!batch_.deliveries.empty())
         return;
     summary_.none_due_until = next_due(relay_, batch_.lane, now_);

@@ -24,7 +24,7 @@ relay::ParkedRow after_failure(const Delivery &delivery, Fate fate, const Batch 
     const ConsumerRelay &relay = batch.relay;
     const relay::ParkingRules rules = relay::parking_rules(*relay.options);
     relay::ParkedRow row = to_be_parked(delivery.row, relay, now);
-    const bool keeps_schedule = rules.has_strict_limit || is_crowded(batch.parked, rules.max_parked);
+    const bool keeps_schedule = is_crowded(batch.parked, rules.max_parked);
     const FailurePolicy::Failure failure{row.key.value_or(row.id.value), delivery.row.since, batch.is_held,
                                          fate == Fate::hidden, keeps_schedule};
     Fault fault = policy.failed(failure, now);

@@ -78,7 +78,7 @@ Blame InboxProcessor::classify_failure(const InboxItem &item, const relay::Handl
     const pg::Time now = relay::wall_now();
     order_.failed(began, now);
     const FailurePolicy::Failure reported{key_of(item), first_failed_at, full(), false,
-                                          is_strict_ || is_crowded(parked_, max_parked_)};
+                                          is_crowded(parked_, max_parked_)};
     return {policy_.failed(reported, now), policy_.grants_extra_try(reported, now)};
 }
 
@@ -233,7 +233,7 @@ std::optional<InboxStore::Parked> InboxProcessor::choose_parked()
         return due ? std::optional(due->due_at) : std::nullopt;
     };
     if (order_.takes_turns(policy_, now))
-        next = TryOrder::take_turns(policy_, backs_off(), default_pace, now,
+        next = TryOrder::take_turns(policy_, default_pace, now,
                                     [&](Try kind) { return order_.find(kind, policy_, now, query); });
     else
         query({.due = {.until = now}});

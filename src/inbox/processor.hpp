@@ -17,9 +17,8 @@ class InboxProcessor {
     // `changes_seen`: config_changes() when the options were last found unchanged.
     InboxProcessor(const relay::LaneIdentity &identity, const InboxOptions &options, const relay::ParkingRules &rules,
                    relay::LaneDisplay &display, const std::uint32_t &changes_seen)
-        : identity_(identity), options_(options), max_parked_(rules.max_parked),
-          is_strict_(rules.attempt_limit().is_strict), display_(display), changes_seen_(changes_seen),
-          store_(identity.relay_id, rules), runner_(options.shared.handler)
+        : identity_(identity), options_(options), max_parked_(rules.max_parked), display_(display),
+          changes_seen_(changes_seen), store_(identity.relay_id, rules), runner_(options.shared.handler)
     {
     }
 
@@ -40,7 +39,7 @@ class InboxProcessor {
     bool full() const { return parked_ >= max_parked_; }
     // Events that were parked without an attempt may still be due.
     bool catching_up() const { return catching_up_ && !policy_.is_backing_off(); }
-    bool backs_off() const { return policy_.is_backing_off() && !is_strict_; }
+    bool backs_off() const { return policy_.is_backing_off(); }
     Time next_retry() const { return retry_at_; }
     Time next_deadline() const { return std::min(retry_at_, expire_at_); }
 
@@ -62,7 +61,6 @@ class InboxProcessor {
     const relay::LaneIdentity &identity_;
     const InboxOptions &options_;
     std::size_t max_parked_;
-    bool is_strict_;
     relay::LaneDisplay &display_;
     const std::uint32_t &changes_seen_;
     InboxStore store_;

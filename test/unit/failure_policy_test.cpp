@@ -93,11 +93,15 @@ TEST(FailurePolicyTest, ItsStoredFormDoesNotChange)
     EXPECT_EQ(FailurePolicy::load(stored).save(), stored);
 }
 
-TEST(FailurePolicyTest, OnlyALimitThatTheUserHasSetAppliesInAnOutage)
+TEST(FailurePolicyTest, ALimitCountsOnlyTheEventsOwnFailures)
 {
-    EXPECT_FALSE(AttemptLimit().after_failure(19, Fault::destination).is_dead);
-    EXPECT_TRUE(AttemptLimit().after_failure(19, Fault::unknown).is_dead);
-    EXPECT_TRUE((AttemptLimit{20, true}).after_failure(19, Fault::destination).is_dead);
+    const AttemptLimit three{3};
+    EXPECT_TRUE(three.after_failure(2, Fault::event).is_dead);
+    EXPECT_FALSE(three.after_failure(2, Fault::event, true).is_dead) << "it has an extra try";
+    EXPECT_FALSE(three.after_failure(19, Fault::destination).is_dead);
+    EXPECT_FALSE(three.after_failure(18, Fault::unknown).is_dead);
+    EXPECT_TRUE(three.after_failure(19, Fault::unknown).is_dead);
+    EXPECT_FALSE(AttemptLimit{50}.after_failure(19, Fault::unknown).is_dead);
 }
 
 // A lane in front of a destination. Only the test knows which events are bad, and whether the destination is down.

@@ -208,7 +208,7 @@ void Circuits::update(Named named)
 {
     auto &[name, circuit] = *named;
     const auto count = [](int &sum, bool &flag, bool value) { sum += int{value} - int{std::exchange(flag, value)}; };
-    count(open_, circuit.is_open, circuit.policy.is_backing_off() && (name != function || function_backs_off_));
+    count(open_, circuit.is_open, circuit.policy.is_backing_off());
     count(failing_routes_, circuit.is_failing, name != function && circuit.policy.failing_since() != WallTime{});
     if (const auto planned = std::exchange(circuit.probe_at, std::nullopt))
         plan_.erase({*planned, name});

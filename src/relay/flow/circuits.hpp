@@ -36,9 +36,6 @@ class Circuits {
         Origin origin{};
     };
 
-    // See AttemptLimit::is_strict.
-    explicit Circuits(bool function_backs_off) : function_backs_off_(function_backs_off) {}
-
     // With the longest outage first.
     std::vector<RoutePolicy> policies() const;
     // Takes the policies of an earlier session. Each applies once restore() names a failed event for it.
@@ -107,7 +104,6 @@ class Circuits {
     std::optional<WallTime> next_probe(WallTime now) const;
     void update(Named named);
 
-    bool function_backs_off_;
     ProbeHints hints_;
     std::map<std::string, Circuit, std::less<>> circuits_;
     std::map<std::uint64_t, FailurePolicy> remembered_;

@@ -29,10 +29,9 @@ struct ParkingRules {
     std::size_t max_parked = 100'000;
     int max_attempts = 20;
     std::chrono::seconds unroutable_ttl{172'800};
-    bool dead_blocks = false;      // a dead event keeps its key waiting
-    bool has_strict_limit = false; // see AttemptLimit
+    bool dead_blocks = false; // a dead event keeps its key waiting
     bool operator==(const ParkingRules &) const = default;
-    AttemptLimit attempt_limit() const { return {max_attempts, has_strict_limit}; }
+    AttemptLimit attempt_limit() const { return {max_attempts}; }
 };
 
 class Parking {
@@ -58,8 +57,7 @@ class Parking {
     using FailsByRoute = std::function<bool(const std::string &)>;
 
     Parking(const ParkingRules &rules, ParkedChanges &changes, FailsByRoute fails_by_route = {})
-        : rules_(rules), changes_(&changes), fails_by_route_(std::move(fails_by_route)),
-          circuits_(!rules.has_strict_limit)
+        : rules_(rules), changes_(&changes), fails_by_route_(std::move(fails_by_route))
     {
     }
     Parking(Parking &&) = default;

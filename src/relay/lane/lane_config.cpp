@@ -22,8 +22,7 @@ ParkingRules parking_rules(const RelayOptions &options)
     return {.max_parked = static_cast<std::size_t>(options.max_parked.value_or(settings::max_parked)),
             .max_attempts = options.max_attempts.value_or(settings::max_attempts),
             .unroutable_ttl = std::chrono::seconds(options.unroutable_ttl.value_or(settings::unroutable_ttl)),
-            .dead_blocks = options.on_dead.value_or(static_cast<OnDead>(settings::on_dead)) == OnDead::block,
-            .has_strict_limit = options.max_attempts || settings::max_attempts != AttemptLimit{}.max_attempts};
+            .dead_blocks = options.on_dead.value_or(static_cast<OnDead>(settings::on_dead)) == OnDead::block};
 }
 
 void require_extension(const LaneIdentity &identity)
