@@ -17,7 +17,7 @@ CREATE OR REPLACE FUNCTION outbox.unsettled_ids(OUT id bigint, OUT relay_ids int
                          UNION
                          SELECT id, entity_type, entity_id, ordering_key FROM unnest(p.outstanding) AS o, outbox.event
                           WHERE id >= lower(o) AND id < upper(o)) AS e
-     WHERE NOT (r.unused AND outbox.is_dormant(r.relay_id))
+     WHERE NOT (r.unused AND outbox.is_dormant(r.relay_id)) AND e.id IS DISTINCT FROM p.ahead_id
        AND (r.lanes = 1 OR l.lane = outbox.lane_of_key(r.lanes, e.id, e.entity_type, e.entity_id, e.ordering_key))
        AND NOT EXISTS (SELECT FROM outbox.parked WHERE relay_id = r.relay_id AND id = e.id)
      GROUP BY e.id

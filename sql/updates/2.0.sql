@@ -63,6 +63,8 @@ CREATE TABLE outbox.trusted_owner (
     PRIMARY KEY (function, owner)
 );
 
+ALTER TABLE outbox.progress ADD ahead_id bigint;
+
 ALTER TABLE outbox.webhook ADD got_tenant_later boolean NOT NULL DEFAULT false;
 ALTER TABLE outbox.webhook_state ADD held_at timestamptz, ADD screened_for text;
 

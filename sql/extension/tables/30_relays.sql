@@ -87,6 +87,7 @@ CREATE TABLE outbox.progress (
     settled     bigint         NOT NULL DEFAULT 0,
     timeline    integer        NOT NULL DEFAULT 0,
     recorded_at timestamptz    NOT NULL DEFAULT clock_timestamp(),
+    ahead_id    bigint,
     PRIMARY KEY (relay_id, lane, seq, slice),
     CHECK ((upper IS NULL) = (last_id IS NULL))
 ) PARTITION BY LIST (slice);
@@ -96,6 +97,8 @@ COMMENT ON COLUMN outbox.progress.done IS 'All events visible in this snapshot a
 COMMENT ON COLUMN outbox.progress.upper IS 'The upper snapshot of the open window. Null if no window is open.';
 COMMENT ON COLUMN outbox.progress.last_id IS 'The last ID that was read from the open window.';
 COMMENT ON COLUMN outbox.progress.outstanding IS 'The IDs that are read but not settled.';
+COMMENT ON COLUMN outbox.progress.ahead_id IS
+    'An event that was delivered as a probe before the lane came to it. The lane reads on to it, even beyond max_parked.';
 COMMENT ON COLUMN outbox.progress.highest_id IS 'The highest ID read so far. No settled event has a higher one.';
 COMMENT ON COLUMN outbox.progress.settled IS 'The total number of events that the lane has settled.';
 COMMENT ON COLUMN outbox.progress.timeline IS

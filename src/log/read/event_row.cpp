@@ -44,6 +44,7 @@ EventView EventRow::head() const
     event.entity_type = optional_text_of(Column::entity_type);
     event.entity_id = optional_text_of(Column::entity_id);
     event.ordering_key = optional_text_of(Column::ordering_key);
+    event.workspace_id = optional_text_of(Column::workspace_id);
     event.initiator_type = text_of(Column::initiator_type);
     return event;
 }
@@ -53,7 +54,6 @@ void EventRow::complete(EventView &event) const
     event.xid = U64FromFullTransactionId(xid());
     event.event_id = event_id();
     event.payload = text_of(Column::payload);
-    event.workspace_id = optional_text_of(Column::workspace_id);
     event.project_id = optional_text_of(Column::project_id);
     event.initiator_id = optional_text_of(Column::initiator_id);
     event.schema_version = optional_text_of(Column::schema_version);

@@ -23,7 +23,7 @@ class EventRow {
     std::size_t payload_size() const;
 
     // Fetch and convert the row. What the view points to lies in the slot or in CurrentMemoryContext.
-    // The head has the fields that decide who gets the event: id, the three types, entity_id and ordering_key.
+    // The head has the fields that decide who gets the event: id, the three types, the two keys and workspace_id.
     EventView head() const;
     void complete(EventView &event) const;
 

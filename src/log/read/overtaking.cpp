@@ -107,7 +107,8 @@ std::optional<Position> Overtaking::decide(const Position &position, const Snaps
     Snapshot done = upper;
     for (const std::uint64_t xid : window_)
         done.hide(xid);
-    return Position{std::move(done), OpenWindow{std::move(upper), position.open->last}, position.outstanding};
+    return Position{std::move(done), OpenWindow{std::move(upper), position.open->last}, position.outstanding,
+                    position.ahead};
 }
 
 } // namespace outbox::log

@@ -166,7 +166,7 @@ bool IdRanges::contains(EventId id) const
 bool Position::has_settled(EventId id, std::uint64_t xid) const
 {
     const bool read = done.sees(xid) || (open && id <= open->last && open->upper.sees(xid));
-    return read && !outstanding.contains(id);
+    return id == ahead || (read && !outstanding.contains(id));
 }
 
 } // namespace outbox::log

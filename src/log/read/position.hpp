@@ -3,8 +3,9 @@
 //   done         every event visible in this snapshot has been read
 //   open         a window that was too large for one chunk: read up to `last` of what is visible in `upper`
 //   outstanding  the ids read that are not settled: all that is missing below done and open
+//   ahead        an id that is settled although it has not been read (relay/store/log_probes.hpp)
 //
-// (done, open, outstanding) is what a progress row stores; a lane that starts reads `outstanding` again
+// That is what a progress row stores; a lane that starts reads `outstanding` again
 // first, then goes on behind it.
 #pragma once
 
@@ -71,8 +72,9 @@ struct Position {
     Snapshot done; // the default sees nothing: the beginning of the log
     std::optional<OpenWindow> open;
     IdRanges outstanding;
+    std::optional<EventId> ahead{};
 
-    // Whether the event, of that transaction, has been read and is not outstanding.
+    // Whether the event, of that transaction, is `ahead`, or has been read and is not outstanding.
     bool has_settled(EventId id, std::uint64_t xid) const;
     // What was visible when the log was last read.
     const Snapshot &newest() const { return open ? open->upper : done; }

@@ -12,8 +12,8 @@ namespace {
 
 #define RECORDS                                                                                                        \
     "SELECT seq, settled, done, upper, last_id, outstanding, highest_id, timeline,"                                    \
-    "       (extract(epoch FROM recorded_at - '2000-01-01 00:00:00+00') * 1000000)::bigint FROM outbox.progress"       \
-    " WHERE relay_id = $1::int AND lane = $2::smallint"
+    "       (extract(epoch FROM recorded_at - '2000-01-01 00:00:00+00') * 1000000)::bigint, ahead_id"                  \
+    "  FROM outbox.progress WHERE relay_id = $1::int AND lane = $2::smallint"
 
 Progress progress_of(const pg::Row &row)
 {
@@ -27,6 +27,8 @@ Progress progress_of(const pg::Row &row)
     progress.highest = {std::stoll(row[6].value())};
     progress.timeline = static_cast<std::uint32_t>(std::stoul(row[7].value()));
     progress.recorded_at = pg::time_of(row[8]);
+    if (row[9])
+        progress.position.ahead = EventId{std::stoll(*row[9])};
     return progress;
 }
 
@@ -40,8 +42,8 @@ std::uint32_t current_timeline()
 std::optional<Progress> load_progress(int relay_id, int lane)
 {
     using pg::Value;
-    static pg::Query<Value, Value, Value, Value, Value, Value, Value, Value, Value> last(RECORDS
-                                                                                         " ORDER BY seq DESC LIMIT 1");
+    static pg::Query<Value, Value, Value, Value, Value, Value, Value, Value, Value, Value> last(
+        RECORDS " ORDER BY seq DESC LIMIT 1");
     const auto rows = last({relay_id, lane});
     const auto of_values = [](const auto &...values) { return progress_of({values...}); };
     return rows.empty() ? std::nullopt : std::optional(std::apply(of_values, rows.front()));
@@ -69,11 +71,12 @@ void record_progress(int relay_id, int lane, const Progress &progress)
     }
     static pg::Query<> insert(
         "INSERT INTO outbox.progress (slice, relay_id, lane, seq, done, upper, last_id, outstanding, settled,"
-        " highest_id, timeline)"
+        " highest_id, timeline, ahead_id)"
         " VALUES ((SELECT slice FROM outbox.slice WHERE writing), $1, $2, $3,"
-        " $4::pg_snapshot, $5::pg_snapshot, $6::bigint, $7::int8multirange, $8, $9, $10)");
+        " $4::pg_snapshot, $5::pg_snapshot, $6::bigint, $7::int8multirange, $8, $9, $10, $11)");
     insert({relay_id, lane, progress.seq, position.done.text(), upper, last, position.outstanding.text(),
-            progress.settled, progress.highest.value, std::int64_t{current_timeline()}});
+            progress.settled, progress.highest.value, std::int64_t{current_timeline()},
+            position.ahead ? std::optional(position.ahead->value) : std::nullopt});
 }
 
 } // namespace outbox::log

@@ -78,6 +78,11 @@ WindowReader::Chunk WindowReader::read(const Limits &limits, const EventSink::Fu
     const std::string upper = position_.open ? position_.open->upper.text() : "";
     const IdRanges asked = first_ranges(position_.outstanding, limits.rows);
     const std::string outstanding = asked.text();
+    bool has_met_ahead = false;
+    const EventSink::Screen skip_ahead = [&](const EventView &head) {
+        has_met_ahead |= head.id == position_.ahead;
+        return head.id != position_.ahead && (!screen || screen(head));
+    };
     const ChunkQuery query{
         .step = step,
         .done = done.c_str(),
@@ -90,16 +95,19 @@ WindowReader::Chunk WindowReader::read(const Limits &limits, const EventSink::Fu
         .rows = limits.rows,
         .bytes = limits.bytes,
         .is_enough = limits.is_enough,
-        .screen = screen ? EventSink::screen : nullptr,
+        .screen = screen || position_.ahead ? EventSink::screen : nullptr,
     };
 
-    EventSink events(sink, &screen);
+    EventSink events(sink, position_.ahead ? &skip_ahead : &screen);
     const ChunkResult chunk = pg::call([&] { return read_chunk(query, EventSink::show, &events); });
     events.rethrow();
 
     position_ = advanced(position_, step, asked, chunk);
     // Behind what was outstanding, or behind an open window, lies at least one window more.
-    return step == Step::fresh && !chunk.limited ? Chunk::all_read : Chunk::more;
+    const bool is_all_read = step == Step::fresh && !chunk.limited;
+    if (has_met_ahead || is_all_read) // the event may have been truncated
+        position_.ahead.reset();
+    return is_all_read ? Chunk::all_read : Chunk::more;
 }
 
 void WindowReader::read_ahead(Position ahead, const EventSink::Function &sink, const EventSink::Screen &screen)

@@ -36,6 +36,9 @@ class WindowReader {
     // Like read(), but for all transactions that `ahead` sees beyond the open window (overtaking.hpp).
     void read_ahead(Position ahead, const EventSink::Function &sink, const EventSink::Screen &screen);
 
+    // The event is settled, so reading will pass over it. Requires that no other is `ahead`.
+    void settle_ahead(EventId id) { position_.ahead = id; }
+
     // True while the events read are those that were outstanding at the start.
     bool rereading() const;
 

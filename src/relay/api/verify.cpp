@@ -38,7 +38,7 @@ constexpr const char *verify_query = R"sql(
 WITH relay AS MATERIALIZED (
     SELECT coalesce(max(lanes), 1) AS lanes FROM outbox.relay WHERE relay_id = $1::integer
 ), lane AS MATERIALIZED (
-    SELECT l.lane, coalesce(p.done, '1:1:') AS done, p.upper, p.last_id,
+    SELECT l.lane, coalesce(p.done, '1:1:') AS done, p.upper, p.last_id, p.ahead_id,
            coalesce(p.outstanding, '{}') + '{}' AS outstanding -- computed, or it would be decompressed for each event
       FROM relay CROSS JOIN generate_series(0, lanes - 1) AS l (lane)
       LEFT JOIN LATERAL (SELECT * FROM outbox.progress
@@ -48,6 +48,7 @@ WITH relay AS MATERIALIZED (
            count(*) FILTER (WHERE (id <@ outstanding
                                    OR NOT (pg_visible_in_snapshot(xid, done)
                                            OR coalesce(id <= last_id AND pg_visible_in_snapshot(xid, upper), false)))
+                              AND id IS DISTINCT FROM ahead_id
                               AND NOT EXISTS (SELECT FROM outbox.parked WHERE relay_id = $1::integer AND id = e.id)) AS pending
       FROM (SELECT *, CASE lanes WHEN 1 THEN 0
                                  ELSE outbox.lane_of_key(lanes, id, entity_type, entity_id, ordering_key) END AS lane
