@@ -13,6 +13,7 @@
 #include "relay/store/tally_table.hpp"
 
 extern "C" {
+#include "access/xlog.h"
 #include "catalog/pg_type.h"
 #include "utils/array.h"
 #include "utils/snapmgr.h"
@@ -48,6 +49,28 @@ Reason reason_of(const std::string &name)
 WallTime time_of(const std::string &microseconds)
 {
     return WallTime(std::chrono::microseconds(std::stoll(microseconds)));
+}
+
+// For row_of().
+#define ROW_COLUMNS                                                                                                    \
+    "SELECT id, key_hash, routing_key, state, reason, attempts, (extract(epoch FROM next_attempt_at) * "               \
+    "1000000)::bigint,"                                                                                                \
+    "       (extract(epoch FROM since) * 1000000)::bigint, late, workspace_id, event_type"
+#define PENDING_ROWS " FROM outbox.parked WHERE relay_id = $1::integer AND (state = 'parked' OR blocking)"
+// With BETWEEN instead of an equality, only the index parked_keys has this order.
+#define ROWS_OF_KEY PENDING_ROWS " AND key_hash BETWEEN key AND key ORDER BY key_hash, id"
+
+// With outdated statistics, the planner would read and sort all remaining rows for each page.
+auto without_sorting(const auto &query)
+{
+    const int nest_level = pg::call([] {
+        const int level = NewGUCNestLevel();
+        pg::set_nested({{"enable_sort", "off"}});
+        return level;
+    });
+    auto rows = query();
+    pg::call([&] { AtEOXact_GUC(false, nest_level); });
+    return rows;
 }
 
 ParkedRow row_of(const pg::Row &row)
@@ -217,32 +240,77 @@ std::string copied_columns()
            "initiator_id, initiator_type, schema_version, headers, created_at";
 }
 
-void load_parked(int relay_id, const std::function<void(const ParkedRow &)> &each)
+void load_parked(int relay_id, const std::function<bool(const ParkedRow &)> &each)
 {
-    // With outdated statistics, the planner would read and sort all remaining rows for each page.
-    const int nest_level = pg::call([] {
-        const int level = NewGUCNestLevel();
-        pg::set_nested({{"enable_sort", "off"}});
-        return level;
-    });
-    std::int64_t last = 0;
-    for (std::size_t found = page; found == page;) {
-        const auto rows =
-            pg::query("SELECT id, key_hash, routing_key, state, reason, attempts,"
-                      "       (extract(epoch FROM next_attempt_at) * 1000000)::bigint,"
-                      "       (extract(epoch FROM since) * 1000000)::bigint, late, workspace_id, event_type"
-                      "  FROM outbox.parked"
-                      " WHERE relay_id = $1::integer AND id > $2::bigint AND (state = 'parked' OR blocking)"
-                      " ORDER BY id LIMIT " +
-                          std::to_string(page),
-                      {std::to_string(relay_id), std::to_string(last)});
-        for (const pg::Row &row : rows)
-            each(row_of(row));
-        found = rows.size();
-        if (found > 0)
-            last = std::stoll(*rows.back()[0]);
+    for (std::string last = "0";;) {
+        const auto rows = without_sorting([&] {
+            return pg::query(ROW_COLUMNS PENDING_ROWS " AND id > $2::bigint ORDER BY id LIMIT " + std::to_string(page),
+                             {std::to_string(relay_id), last});
+        });
+        if (!std::ranges::all_of(rows, each, row_of) || rows.size() < page)
+            return;
+        last = *rows.back()[0];
     }
-    pg::call([&] { AtEOXact_GUC(false, nest_level); });
+}
+
+std::vector<std::pair<EventId, OrderingKey>> list_parked(int relay_id, EventId after, std::size_t most)
+{
+    static pg::Query<std::int64_t, std::optional<std::int64_t>> select("SELECT id, key_hash" PENDING_ROWS
+                                                                       " AND id > $2 ORDER BY id LIMIT $3");
+    std::vector<std::pair<EventId, OrderingKey>> rows;
+    for (const auto &[id, key] : without_sorting([&] {
+             return select({relay_id, after.value, static_cast<std::int64_t>(most)});
+         }))
+        rows.emplace_back(EventId{id}, key);
+    return rows;
+}
+
+std::size_t count_parked_after(int relay_id, EventId after)
+{
+    return pg::select_value<std::int64_t>("SELECT count(*)" PENDING_ROWS " AND id > $2", {relay_id, after.value});
+}
+
+EventId id_before_newest(int relay_id, std::size_t rows)
+{
+    return {without_sorting([&] {
+        return pg::select_value<std::int64_t>("SELECT coalesce((SELECT id" PENDING_ROWS
+                                              " ORDER BY id DESC OFFSET $2 LIMIT 1), 0)",
+                                              {relay_id, static_cast<std::int64_t>(rows)});
+    })};
+}
+
+std::vector<std::uint64_t> find_parked_keys(int relay_id, const std::set<std::uint64_t> &keys)
+{
+    static pg::Query<std::int64_t> select("SELECT key FROM unnest($2) AS key, LATERAL (SELECT" ROWS_OF_KEY
+                                          " LIMIT 1) AS head");
+    std::vector<std::uint64_t> found;
+    for (const auto &[key] : without_sorting([&] {
+             return select({relay_id, std::vector<std::int64_t>(keys.begin(), keys.end())});
+         }))
+        found.push_back(key);
+    return found;
+}
+
+std::vector<ParkedRow> load_parked(int relay_id, const std::set<std::uint64_t> &keys, std::size_t per_key,
+                                   const std::vector<EventId> &ids)
+{
+    const auto found = without_sorting([&] {
+        return pg::query(ROW_COLUMNS " FROM unnest($2::bigint[]) AS key, LATERAL (SELECT *" ROWS_OF_KEY
+                                     " LIMIT $3::bigint) AS p UNION ALL " ROW_COLUMNS
+                                     " FROM unnest($4::bigint[]) AS wanted, LATERAL (SELECT *" PENDING_ROWS
+                                     " AND id = wanted OFFSET 0) AS p",
+                         {std::to_string(relay_id), pg::array_text(std::vector<std::int64_t>(keys.begin(), keys.end())),
+                          std::to_string(per_key), array_of(ids)});
+    });
+    std::vector<ParkedRow> rows;
+    std::ranges::transform(found, std::back_inserter(rows), row_of);
+    return rows;
+}
+
+bool is_or_follows_parked(int relay_id, EventId id, const OrderingKey &key)
+{
+    return (key && !find_parked_keys(relay_id, {*key}).empty()) ||
+           !pg::select<>("SELECT FROM outbox.parked WHERE relay_id = $1 AND id = $2", {relay_id, id.value}).empty();
 }
 
 std::vector<EventId> load_skipped(int relay_id)
@@ -307,7 +375,10 @@ std::optional<EventId> read_by_ids(log::EventQuery &query, const std::vector<Eve
 
 bool read_from_log(EventId id, const std::function<void(const log::EventView &)> &sink)
 {
-    return read(&log_rows, 1, {id}, 1, sink).shown > 0;
+    const log::StreamResult result = read(&log_rows, 1, {id}, 1, sink);
+    if (result.flush_to != InvalidXLogRecPtr) // it may be sent (guarantee G3)
+        pg::call([&] { XLogFlush(result.flush_to); });
+    return result.shown > 0;
 }
 
 void write_parked(int relay_id, const ParkedChanges &changes)

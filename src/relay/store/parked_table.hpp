@@ -10,6 +10,7 @@
 #include <chrono>
 #include <cstddef>
 #include <functional>
+#include <set>
 #include <vector>
 
 // A condition on a row `p` of outbox.parked: the event was skipped in the log, and the relay has yet to pass it there.
@@ -31,8 +32,21 @@ std::string in_utf8(const std::string &text);
 // What a copy of an event takes along: the columns that outbox.event and outbox.parked both have.
 std::string copied_columns();
 
-// Calls each for the relay's rows that are parked or blocking, in the order of ids; a page of them is in memory.
-void load_parked(int relay_id, const std::function<void(const ParkedRow &)> &each);
+// Calls each for the relay's rows that are parked or blocking, in the order of ids, until it returns false. A page of
+// them is in memory.
+void load_parked(int relay_id, const std::function<bool(const ParkedRow &)> &each);
+// The next five are about the same rows. This one has only their IDs and keys, for `most` of those behind `after`.
+std::vector<std::pair<log::EventId, OrderingKey>> list_parked(int relay_id, log::EventId after, std::size_t most);
+std::size_t count_parked_after(int relay_id, log::EventId after);
+// The ID before the last so many, or 0.
+log::EventId id_before_newest(int relay_id, std::size_t rows);
+// Those of these keys that have any.
+std::vector<std::uint64_t> find_parked_keys(int relay_id, const std::set<std::uint64_t> &keys);
+// The oldest `per_key` of each key, in their order, and then those with these IDs.
+std::vector<ParkedRow> load_parked(int relay_id, const std::set<std::uint64_t> &keys, std::size_t per_key,
+                                   const std::vector<log::EventId> &ids);
+// The event has a row, even a dead one, or its key has one that is parked or blocking.
+bool is_or_follows_parked(int relay_id, log::EventId id, const OrderingKey &key);
 // Ids that were given up by hand.
 std::vector<log::EventId> load_skipped(int relay_id);
 // Makes the parked events due, or only the unroutable ones, and returns their number. Those that wait are left out.
