@@ -14,7 +14,7 @@ namespace outbox {
 class RetryPace {
   public:
     using Time = FailurePolicy::Time;
-    static constexpr std::size_t smallest_load = 16;
+    static constexpr std::size_t smallest_load = 16; // too few to begin a backoff, which would return the rest untried
     static constexpr std::chrono::milliseconds time_per_failure{20};
     static constexpr auto burst_time = 100 * time_per_failure;
 
@@ -23,6 +23,11 @@ class RetryPace {
     {
         load_ = smallest_load;
         rests_until_ = std::clamp(rests_until_ + time_per_failure, now - burst_time, now + burst_time);
+    }
+    // Beside a slow failure, loading costs little. The caller can then choose among more events.
+    void failure_took(Time::duration time)
+    {
+        load_ += load_ == 0 ? 0 : static_cast<std::size_t>(std::clamp<std::int64_t>(time / slow_failure, 0, 10) * 100);
     }
     void succeeded()
     {
@@ -35,6 +40,8 @@ class RetryPace {
     Time next_load(Time now) const { return rests_until_ > now + burst_time ? now : rests_until_; }
 
   private:
+    static constexpr std::chrono::milliseconds slow_failure{100};
+
     std::size_t load_ = 0; // 0: no limit
     Time rests_until_{};
 };

@@ -93,7 +93,7 @@ bool Receiver::is_paused() const
 }
 
 // A job keeps a webhook's backlog short, because live events wait behind it. A relay has no such limit. But it
-// parks what it cannot deliver, and a job that went on would fill max_parked, which stops live events too.
+// parks what it cannot deliver, and a job that went on would copy all its events to outbox.parked.
 int Receiver::room(JobId job_id) const
 {
     if (webhook_id_)

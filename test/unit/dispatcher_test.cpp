@@ -197,6 +197,23 @@ TEST_P(DispatcherTest, ASlowConsumerCausesFewerRefusalsThanDeliveries)
     EXPECT_EQ(counts_.republished, counts_.refused);
 }
 
+// Its consumer takes two messages a second, and slightly more arrive, at a steady pace, for 75 minutes.
+TEST_P(DispatcherTest, AFullQueueThatDrainsSlowlyKillsNothing)
+{
+    if (GetParam() == Body::batch)
+        GTEST_SKIP() << "the queue's limit counts messages";
+    int room = 0;
+    publisher_.answer = [&](const Message &) { return room > 0 && room-- > 0 ? Kind::confirmed : Kind::refused; };
+    for (int tick = 0; tick < 90'000; ++tick) {
+        emit("one", tick % 9 == 0 ? 1 : 0);
+        room += tick % 10 == 0 ? 1 : 0;
+        work();
+        now_ = {now_.steady + 50ms, now_.wall + 50ms};
+    }
+    EXPECT_EQ(dead_, 0);
+    EXPECT_GT(publisher_.delivered.size(), 8900U);
+}
+
 TEST_P(DispatcherTest, ASingleRefusedEventUsesItsAttemptsAndReleasesItsKey)
 {
     emit("full", 1, 7);

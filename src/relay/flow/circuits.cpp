@@ -14,6 +14,33 @@ constexpr int most_passed_newest = 1000; // then the oldest events have their tu
 
 } // namespace
 
+void Circuits::Queue::add(const Head &head)
+{
+    heads_.emplace(head.id, head);
+    by_tenant_.emplace(head.origin.tenant, head.id);
+}
+
+bool Circuits::Queue::erase(EventId id)
+{
+    const auto node = heads_.extract(id);
+    return node && by_tenant_.erase({node.mapped().origin.tenant, id}) > 0;
+}
+
+auto Circuits::Queue::next_tenant()
+{
+    const auto end_of = [&](std::uint32_t tenant) { return by_tenant_.upper_bound({tenant, EventId{INT64_MAX}}); };
+    const auto first = end_of(last_tenant_) == by_tenant_.end() ? by_tenant_.begin() : end_of(last_tenant_);
+    last_tenant_ = first->first;
+    return std::pair(first, end_of(last_tenant_));
+}
+
+EventId Circuits::Queue::newest_of(std::optional<std::uint32_t> tenant)
+{
+    const auto end = by_tenant_.upper_bound({tenant.value_or(0), EventId{INT64_MAX}});
+    const bool has_any = end != by_tenant_.begin() && std::prev(end)->first == tenant;
+    return std::prev(has_any ? end : next_tenant().second)->second;
+}
+
 std::vector<RoutePolicy> Circuits::policies() const
 {
     std::vector<RoutePolicy> policies;
@@ -68,6 +95,14 @@ bool Circuits::bars(std::string_view route, EventId id) const
     return holds(route) && !circuits_.find(gate_of(route))->second.probes.contains(id);
 }
 
+bool Circuits::is_last_failure(std::string_view route, EventId id) const
+{
+    return std::ranges::any_of(std::array{route, function}, [&](std::string_view name) {
+        const auto named = circuits_.find(name);
+        return named != circuits_.end() && named->second.failed.size() == 1 && named->second.failed.contains(id);
+    });
+}
+
 FailurePolicy Circuits::policy(std::string_view name) const
 {
     const auto named = circuits_.find(name);
@@ -80,10 +115,8 @@ Fault Circuits::failed(std::string_view name, const Failure &failure, WallTime n
     Circuit &circuit = named->second;
     circuit.failed.insert(failure.id);
     circuit.passed_newest = 0;
-    // A queue that drains slowly can fill the lane too, and its events must not die to make room.
-    Failure judged = failure;
-    judged.is_lane_full &= name == function || !circuit.policy.has_new_failure();
-    const Fault fault = circuit.policy.failed(judged, now);
+    circuit.has_bad_heads = !circuit.untried.empty() && (circuit.has_bad_heads || !circuit.is_open);
+    const Fault fault = circuit.policy.failed(failure, now);
     const bool has_company =
         name != function && fault != Fault::event && failing_routes_ > (circuit.is_failing ? 1 : 0);
     const bool is_full = failure.is_full_again || has_company;
@@ -95,7 +128,7 @@ Fault Circuits::failed(std::string_view name, const Failure &failure, WallTime n
     return is_full ? Fault::destination : fault;
 }
 
-void Circuits::succeeded(std::string_view name, EventId id, WallTime now)
+void Circuits::succeeded(std::string_view name, EventId id, WallTime now, Origin origin)
 {
     const auto named = circuits_.find(name);
     if (named == circuits_.end())
@@ -114,8 +147,9 @@ void Circuits::succeeded(std::string_view name, EventId id, WallTime now)
         // When the circuit last closed, its oldest events opened it again. They may be a run of bad events, which would
         // let only one good event pass each time. So the newest events go on while they succeed.
         circuit.policy.back_off(now);
-        for (int more = 2; more > 0 && !circuit.untried.empty(); --more)
-            start_probe(circuit, circuit.untried.rbegin()->first);
+        start_probe(circuit, circuit.untried.newest_of(origin.tenant));
+        if (!circuit.untried.empty())
+            start_probe(circuit, circuit.untried.newest_of(std::nullopt));
     } else {
         circuit.closed_by = circuit.probed_untried ? id : EventId{};
         circuit.passed_newest = 0;
@@ -160,7 +194,7 @@ void Circuits::enqueue(std::string_view route, const Head &head)
     withdraw(route, head.id);
     const auto named = circuits_.find(gate_of(route));
     Circuit &circuit = named->second;
-    (head.kind == Try::first ? circuit.untried : circuit.retries).emplace(head.id, head);
+    (head.kind == Try::first ? circuit.untried : circuit.retries).add(head);
     // The hints also see the failed events, so that no other of their tenant and type looks promising.
     if (hints_.is_promising(head.key, head.origin, circuit.policy) && head.kind == Try::first)
         ProbeHints::add_waiting(circuit.promising, head.id);
@@ -181,7 +215,7 @@ void Circuits::withdraw(std::string_view route, EventId id)
         if (named == circuits_.end())
             continue;
         Circuit &circuit = named->second;
-        if (circuit.probes.erase(id) + circuit.untried.erase(id) + circuit.retries.erase(id) > 0)
+        if (circuit.probes.erase(id) > 0 || circuit.untried.erase(id) || circuit.retries.erase(id))
             update(named);
     }
 }
@@ -197,8 +231,8 @@ WallTime Circuits::next_try(Named named, Try kind)
     if (name == function)
         return circuit.policy.next_try(kind, WallTime::max());
     // At a broker, only an event that is promising, or has arrived during the outage, is worth a probe each second.
-    const bool has_arrival =
-        !circuit.promising.empty() || circuit.untried.upper_bound(circuit.backlog_end) != circuit.untried.end();
+    const bool has_arrival = !circuit.promising.empty() ||
+                             circuit.untried.heads().upper_bound(circuit.backlog_end) != circuit.untried.heads().end();
     return has_arrival ? circuit.policy.next_try(kind, WallTime::max(), probe_spacing)
                        : circuit.policy.next_costly_try();
 }
@@ -247,37 +281,43 @@ std::optional<WallTime> Circuits::next_probe(WallTime now) const
 EventId Circuits::choose(Circuit &circuit, bool size_matters)
 {
     if (circuit.probed_untried) {
-        std::erase_if(circuit.promising, [&](EventId id) { return !circuit.untried.contains(id); });
+        std::erase_if(circuit.promising, [&](EventId id) { return !circuit.untried.heads().contains(id); });
         if (!circuit.promising.empty())
             return circuit.promising.back();
-        const auto oldest = circuit.untried.upper_bound(circuit.backlog_end);
-        return circuit.policy.probes_oldest() && oldest != circuit.untried.end() ? oldest->first
-                                                                                 : circuit.untried.rbegin()->first;
+        const auto oldest = circuit.untried.heads().upper_bound(circuit.backlog_end);
+        return circuit.policy.probes_oldest() && oldest != circuit.untried.heads().end() ? oldest->first
+                                                                                         : circuit.untried.newest();
     }
-    const Head *chosen =
-        &std::ranges::min_element(circuit.retries, {}, [](const auto &each) { return each.second.due; })->second;
+    const Head *chosen = nullptr;
+    for (auto [each, end] = circuit.retries.next_tenant(); each != end; ++each)
+        if (const Head &head = circuit.retries.heads().at(each->second); chosen == nullptr || head.due < chosen->due)
+            chosen = &head;
     if (std::exchange(circuit.probes_smallest, size_matters && !circuit.probes_smallest))
         for (const Queue *queue : {&circuit.untried, &circuit.retries})
-            for (const auto &[id, head] : *queue)
+            for (const auto &[id, head] : queue->heads())
                 chosen = head.bytes < chosen->bytes ? &head : chosen;
     return chosen->id;
 }
 
-// Untried heads go first. They leave from both ends, so that a night's bad events do not hold up those of the morning.
+// Three in four are untried heads, in the log's order. If they keep failing, they leave from both ends, so that a
+// night's bad events do not hold up those of the morning. The end changes only after several, or two tenants would each
+// keep one.
 void Circuits::release(Circuit &circuit, std::size_t most)
 {
-    for (Queue *queue : {&circuit.untried, &circuit.retries})
-        for (; most > 0 && !queue->empty(); --most) {
-            circuit.releases_newest = queue == &circuit.untried && !circuit.releases_newest;
-            released_.push_back(
-                queue->extract(circuit.releases_newest ? std::prev(queue->end()) : queue->begin()).key());
-        }
+    for (; most > 0 && !(circuit.untried.empty() && circuit.retries.empty()); --most) {
+        const unsigned turn = circuit.released++ % 8;
+        const bool is_retry = circuit.untried.empty() || (turn % 4 == 3 && !circuit.retries.empty());
+        Queue &queue = is_retry ? circuit.retries : circuit.untried;
+        const auto [first, end] = queue.next_tenant();
+        released_.push_back((is_retry || !circuit.has_bad_heads || turn >= 4 ? first : std::prev(end))->second);
+        queue.erase(released_.back());
+    }
 }
 
 void Circuits::start_probe(Circuit &circuit, EventId id)
 {
     if (circuit.backlog_end == EventId{})
-        circuit.backlog_end = circuit.untried.empty() ? id : circuit.untried.rbegin()->first;
+        circuit.backlog_end = circuit.untried.empty() ? id : circuit.untried.newest();
     std::erase(circuit.promising, id);
     circuit.untried.erase(id);
     circuit.retries.erase(id);
@@ -298,7 +338,7 @@ std::vector<EventId> Circuits::take_due(std::size_t most, WallTime now)
         auto &[name, circuit] = *named;
         const WallTime due = std::max(now, plan_.begin()->first);
         // An event that has just arrived may take a retry's turn, but not twice in a row.
-        const bool has_arrival = !circuit.untried.empty() && circuit.untried.rbegin()->first > circuit.newest_probed;
+        const bool has_arrival = !circuit.untried.empty() && circuit.untried.newest() > circuit.newest_probed;
         const bool is_untried_turn = !circuit.probed_untried || (has_arrival && !circuit.probed_arrival);
         circuit.probed_arrival = has_arrival;
         circuit.probed_untried =

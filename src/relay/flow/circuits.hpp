@@ -3,8 +3,8 @@
 // Each routing key that the broker refuses has a circuit, and so has the lane's handler or transform if it fails. A
 // circuit exists while one of its failed events is pending. It is open while its policy backs off: the oldest events of
 // its keys (parking.hpp calls them heads) then wait here, and only probes pass. Once it has closed, they leave a few at
-// a time. In a partial failure it opens again after each success, and moving all of them would take the lane's whole
-// time.
+// a time, and their tenants take turns. In a partial failure it opens again after each success, and moving all of them
+// would take the lane's whole time.
 //
 // One full queue on a fanout exchange refuses every routing key, and each try leaves a duplicate in the healthy queues.
 // So the routing keys of a lane share their evidence, and one probe a second.
@@ -52,9 +52,12 @@ class Circuits {
     bool bars(std::string_view route, log::EventId id) const;
     FailurePolicy policy(std::string_view name) const;
     ProbeHints &hints() { return hints_; }
+    const ProbeHints &hints() const { return hints_; }
+    // Forgetting this event would end a circuit.
+    bool is_last_failure(std::string_view route, log::EventId id) const;
 
     Fault failed(std::string_view name, const Failure &failure, WallTime now);
-    void succeeded(std::string_view name, log::EventId id, WallTime now);
+    void succeeded(std::string_view name, log::EventId id, WallTime now, Origin origin = {});
     // These two are those of FailurePolicy, and do nothing without such a circuit.
     void count(std::string_view name, std::size_t waiting, int delivered, WallTime now);
     void retry_succeeded(std::string_view name, WallTime now);
@@ -73,7 +76,23 @@ class Circuits {
     std::vector<log::EventId> take_due(std::size_t most, WallTime now);
 
   private:
-    using Queue = std::map<log::EventId, Head>;
+    class Queue {
+      public:
+        const std::map<log::EventId, Head> &heads() const { return heads_; }
+        bool empty() const { return heads_.empty(); }
+        log::EventId newest() const { return heads_.rbegin()->first; }
+        // Of this tenant if it has any, or else of the one whose turn it is.
+        log::EventId newest_of(std::optional<std::uint32_t> tenant);
+        void add(const Head &head);
+        bool erase(log::EventId id);
+        // Gives the next tenant its turn, and returns the tenant's heads as pairs of it and their IDs.
+        auto next_tenant();
+
+      private:
+        std::map<log::EventId, Head> heads_;
+        std::set<std::pair<std::uint32_t, log::EventId>> by_tenant_;
+        std::uint32_t last_tenant_ = 0;
+    };
     struct Circuit {
         FailurePolicy policy;
         std::set<log::EventId> failed;
@@ -88,7 +107,8 @@ class Circuits {
         bool probed_untried = false;
         bool probed_arrival = false;
         bool probes_smallest = false;
-        bool releases_newest = false;
+        bool has_bad_heads = false; // an event has failed since it closed, and untried heads are left
+        unsigned released = 0;
         log::EventId newest_probed;
         log::EventId backlog_end; // the newest untried event at the first probe; later ones have arrived since
         log::EventId closed_by;   // a probe, until an older event has succeeded too

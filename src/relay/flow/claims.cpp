@@ -164,6 +164,18 @@ std::vector<Seq> Claims::with_followers(Seq seq) const
     return found;
 }
 
+std::vector<Seq> Claims::newest_keys(const std::function<bool(const Claim &)> &chosen, std::size_t most) const
+{
+    std::vector<Seq> found;
+    for (Seq head = first_ + claims_.size(); head-- > first_ && found.size() < most;)
+        if (const Claim &each = claim(head);
+            each.state == Claim::State::ready && (!each.key || chains_.at(*each.key).first == head) && chosen(each))
+            for (Seq seq = head; seq != 0 && found.size() < most && claim(seq).transform == each.transform;
+                 seq = claim(seq).next_of_key)
+                found.push_back(seq);
+    return found;
+}
+
 bool Claims::overtaken(Seq seq) const
 {
     const auto &key = claim(seq).key;
@@ -197,7 +209,7 @@ log::IdRanges Claims::outstanding() const
     std::vector<Known> known;
     known.reserve(claims_.size());
     for (const Claim &claim : claims_)
-        known.push_back({claim.id, claim.parked || claim.state == Claim::State::settled});
+        known.push_back({claim.id, claim.parked || claim.is_ahead || claim.state == Claim::State::settled});
     std::sort(known.begin(), known.end(), [](const Known &a, const Known &b) { return a.id < b.id; });
 
     log::IdRanges ranges;

@@ -51,6 +51,7 @@ struct Claim {
     bool out_before = false;   // was published before: the next time is a repeat
     bool alone = false;        // may be what no broker takes: nothing is in flight beside it
     bool parked = false;       // read from outbox.parked
+    bool is_ahead = false;     // a probe from the end of the log (store/log_probes.hpp)
     bool late = false;         // a later one of its key may be out: its message says so
     Seq next_of_key = 0;       // 0: it is the last of its key
     Seq previous_of_key = 0;   // while that is unsettled
@@ -123,16 +124,21 @@ class Claims {
             if (claim.state != Claim::State::settled)
                 each(claim);
     }
-    // Those that `chosen` is true of, among what is not settled and not in flight.
+    // The first `most` that `chosen` is true of, among what is not settled and not in flight.
     template <typename Chosen>
-    std::vector<Seq> find_at_rest(Chosen &&chosen) const
+    std::vector<Seq> find_at_rest(Chosen &&chosen, std::size_t most = SIZE_MAX) const
     {
         std::vector<Seq> found;
-        for (Seq seq = first_; seq < first_ + claims_.size(); ++seq)
+        for (Seq seq = first_; seq < first_ + claims_.size() && found.size() < most; ++seq)
             if (at_rest(claim(seq)) && chosen(claim(seq)))
                 found.push_back(seq);
         return found;
     }
+
+    // The newest keys whose first claim is ready and `chosen`, each with the claims behind it that are as far in their
+    // transform. `most` claims at most.
+    std::vector<Seq> newest_keys(const std::function<bool(const Claim &)> &chosen, std::size_t most) const;
+    bool has_key(const OrderingKey &key) const { return key && chains_.contains(*key); }
 
     std::size_t unsettled() const { return unsettled_; }
     std::size_t bytes() const { return bytes_; } // of what is unsettled

@@ -53,6 +53,14 @@ void Ledger::add_retry(Claim claim)
     claims_.add(std::move(claim));
 }
 
+void Ledger::add_probe(Claim claim)
+{
+    if (given_up(claim) || claims_.has_key(claim.key))
+        return;
+    claim.is_ahead = has_probe_ = true;
+    claims_.add(std::move(claim));
+}
+
 void Ledger::add_filtered(const Tally &filtered)
 {
     place_.progress.highest = std::max(place_.progress.highest, filtered.last());
@@ -63,13 +71,15 @@ void Ledger::add_filtered(const Tally &filtered)
 
 void Ledger::reload(Parking parking, std::vector<log::EventId> skipped, bool probe_now, WallTime now)
 {
-    parking.circuits().hints() = parking_.circuits().hints();
+    parking.take_history(parking_);
     parking.begin(now, probe_now);
     parking_ = std::move(parking);
     skipped_ = std::move(skipped);
     claims_.for_each_unsettled([&](const Claim &claim) {
         if (claim.parked && parking_.contains(claim.id))
             parking_.loaded(claim.id);
+        if (parking_.has_rows_on_disk() && claim.key)
+            parking_.expect_rows(*claim.key);
     });
     for (const Seq seq : claims_.find_at_rest([&](const Claim &claim) { return given_up(claim); }))
         settle(seq);
@@ -89,6 +99,8 @@ void Ledger::save_position(log::Position position)
     for (const auto &range : unread)
         outstanding.append(range.first, range.last);
     position.outstanding = std::move(outstanding);
+    if (delivered_probe_)
+        position.ahead = delivered_probe_;
     place_.progress.position = std::move(position);
 }
 
@@ -109,7 +121,7 @@ void Ledger::apply(const Outcome &outcome, std::span<const Seq> message, WallTim
     for (const Seq seq : message)
         if (outcome.kind == Outcome::Kind::confirmed)
             confirmed(seq, now);
-        else if (given_up(claims_[seq]))
+        else if (claims_[seq].is_ahead || given_up(claims_[seq]))
             settle(seq);
         else if (is_refusal)
             refused(seq, outcome, fault, message.size(), now);
@@ -139,6 +151,12 @@ void Ledger::confirmed(Seq seq, WallTime now)
         parking_.circuits().hints().delivered(*claim.key);
     reopeners_.erase(claim.id);
     place_.warned_of.erase(claim.message->routing_key);
+    if (claim.is_ahead) { // no range of outstanding IDs may include it later
+        place_.progress.highest = std::max(place_.progress.highest, claim.id);
+        ++place_.progress.settled;
+        delivered_probe_ = claim.id;
+        claims_.pass_over(claim.id);
+    }
     count_settled(claim);
     claims_.confirmed(seq);
 }
@@ -171,7 +189,7 @@ Fault Ledger::classify_failure(const Outcome &outcome, std::span<const Seq> mess
 {
     const Claim &first = claims_[message.front()];
     const std::string &route = first.message->routing_key;
-    if (given_up(first))
+    if (first.is_ahead || given_up(first))
         return Fault::destination; // which charges none of the message's other events
     if (outcome.kind == Outcome::Kind::refused)
         last_refusal_ = "event " + first.message->message_id + ": " + outcome.error;
@@ -180,7 +198,7 @@ Fault Ledger::classify_failure(const Outcome &outcome, std::span<const Seq> mess
                                !parking_.circuits().is_open(route) && parking_.is_recovering(route, first.bytes) &&
                                reopeners_.insert(first.id).second;
     const Fault fault = parking_.judge(event_of(message.front()), refuser_of(outcome), is_full_again, now);
-    if (fault == Fault::destination || (fault == Fault::event && parking_.is_crowded()) || !other_lanes_fail_)
+    if (fault == Fault::destination || !other_lanes_fail_)
         return fault;
     const auto circuit = outcome.kind == Outcome::Kind::refused ? std::string_view(route) : Circuits::function;
     return other_lanes_fail_(parking_.circuits().policy(circuit), fault) ? Fault::destination : fault;
@@ -219,7 +237,7 @@ void Ledger::split(Seq seq, std::size_t events)
 void Ledger::filter_out(Seq seq, WallTime now)
 {
     const Claim &claim = claims_[seq];
-    if (!given_up(claim)) {
+    if (!claim.is_ahead && !given_up(claim)) {
         ++counts_.filtered;
         if (claim.parked)
             parking_.skipped(event_of(seq), now);
@@ -241,7 +259,7 @@ bool Ledger::has_failed(const Claim &claim) const
 
 bool Ledger::route_is_held(Seq seq) const
 {
-    return parking_.holds_route(claims_[seq].id, claims_[seq].message->routing_key);
+    return !claims_[seq].is_ahead && parking_.holds_route(claims_[seq].id, claims_[seq].message->routing_key);
 }
 
 void Ledger::hold_back(Seq seq, WallTime now)
@@ -276,7 +294,8 @@ Parking::Event Ledger::event_of(Seq seq) const
 
 void Ledger::count_settled(const Claim &claim)
 {
-    place_.progress.settled += claim.parked ? 0 : 1; // a parked event was counted when it was parked
+    place_.progress.settled += claim.parked || claim.is_ahead ? 0 : 1; // a parked event was counted when it was parked
+    has_probe_ &= !claim.is_ahead;
     place_.progress_recorded = false;
 }
 

@@ -37,6 +37,11 @@ class Ledger {
     bool add(Claim claim, WallTime now);
     // Takes an event that Parking::due() has named.
     void add_retry(Claim claim);
+    // Takes a probe from the end of the log. Unless it is delivered, it leaves no trace.
+    void add_probe(Claim claim);
+    bool has_probe() const { return has_probe_; }
+    // The probe that has been delivered since the last call, which the reader has to pass over.
+    std::optional<log::EventId> take_delivered_probe() { return std::exchange(delivered_probe_, std::nullopt); }
     void add_filtered(const Tally &filtered);
     // Takes over the table's contents, and drops claims that were skipped or discarded. `skipped` is ascending.
     void reload(Parking parking, std::vector<log::EventId> skipped, bool probe_now, WallTime now);
@@ -83,6 +88,8 @@ class Ledger {
     std::set<log::EventId> reopeners_; // undelivered events whose refusal has reopened a circuit
     std::vector<log::EventId> skipped_;
     std::string last_refusal_;
+    bool has_probe_ = false;
+    std::optional<log::EventId> delivered_probe_;
 };
 
 } // namespace outbox::relay

@@ -1,5 +1,7 @@
 #include "relay/flow/parking.hpp"
 
+#include "base/key_hash.hpp"
+
 #include <algorithm>
 
 namespace outbox::relay {
@@ -11,6 +13,14 @@ using log::EventId;
 
 constexpr std::chrono::seconds first_wait{1};
 constexpr WallTime at_once = WallTime::min();
+
+// A producer and a consumer that keep a steady pace leave room in a full queue only at certain moments. Retries after
+// whole seconds could miss them each time, while new events succeed. So each event's retries at a broker come a little
+// early.
+std::chrono::milliseconds jitter_of(EventId id)
+{
+    return std::chrono::milliseconds(lane_of_key(static_cast<std::uint64_t>(id.value), 400));
+}
 
 } // namespace
 
@@ -30,6 +40,7 @@ Parking::Entry &Parking::insert(EventId id, const OrderingKey &key, std::string_
 {
     Entry &entry = entries_[id];
     entry.key = key;
+    entry.arrival = ++arrivals_;
     entry.route = &route_of(routing_key);
     ++entry.route->entries;
     if (key) {
@@ -47,7 +58,7 @@ Parking::Entry &Parking::insert(EventId id, const OrderingKey &key, std::string_
     return entry;
 }
 
-void Parking::restore(const ParkedRow &row)
+Parking::Entry &Parking::insert(const ParkedRow &row)
 {
     Entry &entry = insert(row.id, row.key, row.routing_key);
     entry.reason = row.reason;
@@ -58,10 +69,16 @@ void Parking::restore(const ParkedRow &row)
     entry.next = row.next_attempt.value_or(at_once);
     entry.since = row.since;
     entry.wait_counts = row.reason == Reason::waiting && row.next_attempt;
+    if (!row.dead && row.reason != Reason::waiting && row.has_requested_retry())
+        entry.retry = Retry::released;
+    return entry;
+}
+
+void Parking::restore(const ParkedRow &row)
+{
+    const Entry &entry = insert(row);
     if (row.dead || row.reason == Reason::waiting)
         return;
-    if (row.has_requested_retry())
-        entry.retry = Retry::released;
     if (row.reason != Reason::unroutable)
         return circuits_.restore(row.routing_key, row.id);
     // The row of the last probe says when the next one is due; the others say when that was so before.
@@ -76,6 +93,12 @@ void Parking::restore(const ParkedRow &row)
     }
     held_routes_ += route.held ? 0 : 1;
     route.held = true;
+}
+
+void Parking::take_history(const Parking &former)
+{
+    circuits_.hints() = former.circuits_.hints();
+    size_at_delivery_ = std::min(former.size_at_delivery_, size());
 }
 
 void Parking::begin(WallTime now, bool asked)
@@ -117,7 +140,7 @@ ParkedRow Parking::row_of(EventId id, const Entry &entry, const std::string &err
     return row;
 }
 
-void Parking::erase(EventId id, WallTime now)
+void Parking::remove_entry(EventId id)
 {
     const auto found = entries_.find(id);
     Entry &entry = found->second;
@@ -130,12 +153,22 @@ void Parking::erase(EventId id, WallTime now)
         Key &queue = keys_.at(*key);
         queue.ids.erase(id);
         queue.unloaded -= entry.loaded ? 0 : 1;
-        if (queue.ids.empty())
+        if (queue.ids.empty() && queue.has_more)
+            wanted_keys_.insert(*key);
+        else if (queue.ids.empty())
             keys_.erase(*key);
     }
+    loaded_ -= entry.loaded ? 1 : 0;
     entries_.erase(found);
     leave(route);
-    if (const auto queue = key ? keys_.find(*key) : keys_.end(); queue != keys_.end())
+}
+
+void Parking::erase(EventId id, WallTime now)
+{
+    const OrderingKey key = entries_.at(id).key;
+    remove_entry(id);
+    size_at_delivery_ = std::min(size_at_delivery_, size());
+    if (const auto queue = key ? keys_.find(*key) : keys_.end(); queue != keys_.end() && !queue->second.ids.empty())
         schedule(*queue->second.ids.begin(), entries_.at(*queue->second.ids.begin()), now);
 }
 
@@ -146,7 +179,7 @@ bool Parking::holds_key(const OrderingKey &key) const
     if (!key || keys_.empty())
         return false;
     const auto queue = keys_.find(*key);
-    return queue != keys_.end() && queue->second.unloaded > 0;
+    return queue != keys_.end() && (queue->second.unloaded > 0 || queue->second.has_more);
 }
 
 bool Parking::holds_route(EventId id, std::string_view routing_key) const
@@ -205,7 +238,8 @@ std::pair<Parking::Entry &, bool> Parking::admit(const Event &event)
         change_route(event.id, entry, event.routing_key);
     entry.late = entry.late || event.late;
     entry.bytes = event.bytes;
-    entry.origin = event.origin;
+    if (!entry.scheduled) // its tenant is a part of its place in ready_
+        entry.origin = event.origin;
     entry.retry = Retry::none;
     if (entry.loaded)
         mark_unloaded(entry);
@@ -236,12 +270,13 @@ void Parking::count_wait_of_next(EventId id, const OrderingKey &key)
     }
 }
 
-// Tells the policies of the route and of the lane's function how many of their events are parked.
+// Tells the policies of the route and of the lane's function how many of their events are parked. The routes of
+// the rows on disk are unknown, so those count for each.
 void Parking::count(std::string_view routing_key, int delivered, WallTime now)
 {
     const auto route = routes_.find(routing_key);
-    circuits_.count(routing_key, route == routes_.end() ? 0 : route->second.entries, delivered, now);
-    circuits_.count(Circuits::function, entries_.size(), delivered, now);
+    circuits_.count(routing_key, (route == routes_.end() ? 0 : route->second.entries) + on_disk_, delivered, now);
+    circuits_.count(Circuits::function, size(), delivered, now);
 }
 
 void Parking::keep(EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now)
@@ -294,7 +329,7 @@ void Parking::delivered(const Event &event, WallTime now)
         if (recovered(route))
             free(route, now);
     }
-    circuits_.succeeded(event.routing_key, event.id, now);
+    circuits_.succeeded(event.routing_key, event.id, now, event.origin);
     circuits_.forget(event.routing_key, event.id); // it may have failed in a batch, without being parked
     if (const auto parked = entries_.find(event.id); parked != entries_.end()) {
         if (const std::string &name = *parked->second.route->name; name != event.routing_key)
@@ -303,12 +338,14 @@ void Parking::delivered(const Event &event, WallTime now)
             free(former, now);
         if (event.key)
             keys_.at(*event.key).flowing = true;
+        pace_.succeeded();
         if (was_refused(event.id))
             for (const std::string_view name : {event.routing_key, Circuits::function})
                 circuits_.retry_succeeded(name, now);
     }
     dropped(event.id, now);
     count(event.routing_key, 1, now);
+    size_at_delivery_ = size();
 }
 
 void Parking::skipped(const Event &event, WallTime now)
@@ -356,15 +393,12 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
 
 Fault Parking::judge(const Event &event, Refuser refuser, bool is_full_again, WallTime now)
 {
-    Circuits::Failure failure{
-        {.key = event.key.value_or(event.id.value), .is_lane_full = full(), .keeps_schedule = is_crowded()},
-        event.id,
-        is_full_again};
+    Circuits::Failure failure{{.key = event.key.value_or(event.id.value)}, event.id, is_full_again};
     // A queue that fills up confirms earlier messages after it has refused later ones. At a broker, a success thus
     // speaks only against the next try of an event, and not against all of them.
     if (const auto found = entries_.find(event.id); found != entries_.end() && was_refused(event.id)) {
         const Entry &entry = found->second;
-        const auto delay = retry_delay(entry.attempts);
+        const auto delay = retry_delay(entry.attempts) - jitter_of(event.id);
         failure.first_failed_at =
             refuser == Refuser::broker && entry.next > entry.since + delay ? entry.next - delay : entry.since;
     }
@@ -378,19 +412,20 @@ Parking::Fate Parking::refused(const Event &event, const std::string &error, Wal
     if (has_found_queue)
         free(*entry.route, now);
     set_reason(entry, Reason::refused, now);
+    if (!is_new)
+        pace_.failed(now);
     if (event.key)
         keys_.at(*event.key).flowing = false;
     const FailurePolicy policy = circuits_.policy(refuser == Refuser::broker ? event.routing_key : Circuits::function);
     AttemptLimit::Verdict verdict = rules_.attempt_limit().after_failure(
-        entry.attempts, fault,
-        policy.grants_extra_try({.first_failed_at = entry.since, .keeps_schedule = is_crowded()}, now));
+        entry.attempts, fault, policy.grants_extra_try({.first_failed_at = entry.since}, now));
     // A broker's outage uses no attempts at all (guarantee G5), so it returns those used before it was recognized.
     if (refuser == Refuser::broker && fault == Fault::destination)
         verdict = {entry.since >= policy.failing_since() ? 0 : entry.attempts, false, retry_delay(1)};
     entry.attempts = verdict.attempts;
     if (verdict.is_dead)
         return give_up(event.id, entry, is_new, error, now);
-    entry.next = now + verdict.delay;
+    entry.next = now + verdict.delay - (refuser == Refuser::broker ? jitter_of(event.id) : 0ms);
     keep(event.id, entry, is_new, error, now);
     return Fate::parked;
 }
@@ -413,7 +448,12 @@ void Parking::put_behind(const Event &event, WallTime now)
     } else if (!event.late) {
         return reschedule(event.id, entry, now); // its row is up to date
     }
-    keep(event.id, entry, is_new, {}, now);
+    const Key *key = event.key ? &keys_.at(*event.key) : nullptr;
+    if (!is_new || key == nullptr || !key->has_more || *key->ids.rbegin() != event.id)
+        return keep(event.id, entry, is_new, {}, now);
+    changes_->add(row_of(event.id, entry, {}));
+    evict(event.id); // it must not overtake the rows on disk
+    count(event.routing_key, 0, now);
 }
 
 void Parking::overtaken(const OrderingKey &key, EventId by)

@@ -11,10 +11,12 @@
 //            waits for the probe, and the probe takes further heads along, so that all are tried in turn.
 //   loaded   An entry that due() gave out has a claim (claims.hpp), until its outcome is known or it is unloaded.
 //   flowing  A key whose last outcome was a delivery or an expiry: the entries behind its head are loaded with it.
+//   on disk  A row without an entry. There are at most about max_parked entries (parking_memory.cpp).
 //
 // What changes in the table is left in the ParkedChanges, for the record of progress that passes the events.
 #pragma once
 
+#include "base/retry_pace.hpp"
 #include "relay/flow/circuits.hpp"
 #include "relay/flow/parked_row.hpp"
 
@@ -68,16 +70,20 @@ class Parking {
     // asked: somebody has decided about parked events, so each routing key that is held is tried at once.
     void begin(WallTime now, bool asked = false);
 
-    bool empty() const { return entries_.empty(); }
-    std::size_t size() const { return entries_.size(); }
-    bool full() const { return entries_.size() >= rules_.max_parked; }
-    bool is_crowded() const { return outbox::is_crowded(entries_.size(), rules_.max_parked); }
+    // Keeps what its predecessor in this session has learned. Call it before begin().
+    void take_history(const Parking &former);
+
+    bool empty() const { return entries_.empty() && !has_rows_on_disk_; }
+    std::size_t size() const { return entries_.size() + on_disk_; }
+    // It has grown by max_parked since the last delivery, so the rest of the backlog had better stay in the log.
+    bool full() const { return size() >= size_at_delivery_ + rules_.max_parked; }
     bool contains(log::EventId id) const { return entries_.contains(id); }
     // A new event of the key must be put behind those that are parked.
     bool holds_key(const OrderingKey &key) const;
     // The event is not to be sent, because its routing key is barred or a circuit is open; a probe is.
     bool holds_route(log::EventId id, std::string_view routing_key) const;
     bool late(log::EventId id) const { return entries_.at(id).late; }
+    RetryPace &pace() { return pace_; }
     Circuits &circuits() { return circuits_; }
     const Circuits &circuits() const { return circuits_; }
     // The route was full, has not worked off its events, and has since accepted a message of about this size. A refusal
@@ -118,12 +124,32 @@ class Parking {
     // Gives up what has been unroutable for too long; the number of them.
     std::size_t expire(WallTime now);
 
+    // While this holds, the caller must look up the keys of new events in the table, and bring rows back in turn.
+    bool has_rows_on_disk() const { return has_rows_on_disk_; }
+    // About so many more rows are on disk.
+    void note_rows_on_disk(std::size_t rows);
+    void note_all_in_memory();
+    std::size_t entries() const { return entries_.size(); }
+    std::uint64_t evictions() const { return evictions_; }
+    bool knows(log::EventId id, const OrderingKey &key) const { return key ? keys_.contains(*key) : contains(id); }
+    // The key may have rows on disk, so its new events go there too.
+    void expect_rows(std::uint64_t key);
+    // The keys that wait for such rows, because they have no entry.
+    const std::set<std::uint64_t> &wanted_keys() const { return wanted_keys_; }
+    // Takes the oldest rows of a key in their order, or one row without a key. Then the key needs end_rows().
+    void take_from_disk(const ParkedRow &row, WallTime now);
+    void end_rows(std::uint64_t key, bool has_more);
+    bool must_shed() const { return entries_.size() > std::max(rules_.max_parked, kept_by_shed_); }
+    // Then leaves some entries to the disk. Their changes must have been written.
+    void shed(const Claims &claims);
+
   private:
     struct Entry;
     struct Key {
         std::set<log::EventId> ids;
         std::size_t unloaded = 0;
         bool flowing = false;
+        bool has_more = false; // on disk, behind those in `ids`
     };
     struct Route {
         const std::string *name = nullptr;
@@ -147,9 +173,10 @@ class Parking {
         bool dead = false;        // blocking
         bool late = false;
         bool loaded = false;
-        bool scheduled = false; // in due_, at `due`
+        bool scheduled = false; // in due_ or ready_, at `due`
         int attempts = 0;
-        std::size_t bytes = 0; // 0: not known
+        std::uint64_t arrival = 0; // in memory; later ones have a higher number
+        std::size_t bytes = 0;     // 0: not known
         Origin origin{};
         WallTime next{};
         WallTime since{};
@@ -170,12 +197,15 @@ class Parking {
     void reset(Route &route);
 
     Entry &insert(log::EventId id, const OrderingKey &key, std::string_view routing_key);
+    Entry &insert(const ParkedRow &row);
     std::pair<Entry &, bool> admit(const Event &event);
     void change_route(log::EventId id, Entry &entry, std::string_view routing_key);
     void leave(Route &route);
     void keep(log::EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now);
     Fate give_up(log::EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now);
     void erase(log::EventId id, WallTime now);
+    void remove_entry(log::EventId id);
+    void evict(log::EventId id);
     void count(std::string_view routing_key, int delivered, WallTime now);
     void count_wait_of_next(log::EventId id, const OrderingKey &key);
     static void set_reason(Entry &entry, Reason reason, WallTime now);
@@ -186,7 +216,9 @@ class Parking {
     void reschedule(log::EventId id, Entry &entry, WallTime now);
     void schedule_at(log::EventId id, Entry &entry, WallTime due);
     void unschedule(log::EventId id, Entry &entry);
-    std::optional<std::pair<WallTime, log::EventId>> next(WallTime now) const;
+    std::size_t room_to_load(std::size_t wanted) const;
+    void collect_due(WallTime now);
+    log::EventId next_ready();
     void release_probe(Route &route, log::EventId id);
     void load(log::EventId id, Entry &entry);
     void load_followers(log::EventId head, const Key &key, std::size_t most, std::vector<log::EventId> &ids);
@@ -202,6 +234,18 @@ class Parking {
     std::size_t held_routes_ = 0;
     Circuits circuits_;
     std::set<std::pair<WallTime, log::EventId>> due_;
+    // Their time has come. The tenants take turns, so that one with many failing events delays no other.
+    std::set<std::tuple<std::uint32_t, WallTime, log::EventId>> ready_;
+    std::uint32_t last_tenant_ = 0;
+    RetryPace pace_;
+    std::size_t loaded_ = 0;
+    std::size_t size_at_delivery_ = 0;
+    std::size_t on_disk_ = 0; // an estimate
+    bool has_rows_on_disk_ = false;
+    std::set<std::uint64_t> wanted_keys_;
+    std::size_t kept_by_shed_ = 0; // more than max_parked if so many have claims
+    std::uint64_t arrivals_ = 0;
+    std::uint64_t evictions_ = 0;
 };
 
 } // namespace outbox::relay

@@ -159,8 +159,8 @@ void Parking::schedule_at(EventId id, Entry &entry, WallTime due)
 
 void Parking::unschedule(EventId id, Entry &entry)
 {
-    if (entry.scheduled)
-        due_.erase({entry.due, id});
+    if (entry.scheduled && due_.erase({entry.due, id}) == 0)
+        ready_.erase({entry.origin.tenant, entry.due, id});
     entry.scheduled = false;
     entry.route->heads.erase(id);
 }
@@ -169,6 +169,7 @@ void Parking::load(EventId id, Entry &entry)
 {
     unschedule(id, entry);
     entry.loaded = true;
+    ++loaded_;
     if (entry.key)
         --keys_.at(*entry.key).unloaded;
     if (entry.route->probe == id)
@@ -178,39 +179,62 @@ void Parking::load(EventId id, Entry &entry)
 void Parking::mark_unloaded(Entry &entry)
 {
     entry.loaded = false;
+    --loaded_;
     if (entry.key)
         ++keys_.at(*entry.key).unloaded;
 }
 
-// The next in turn, and when. Nobody has to wait for longer than longest_retry_delay: a later time was told by a clock
-// that has been set back since.
-std::optional<std::pair<WallTime, EventId>> Parking::next(WallTime now) const
+// The pace counts what is loaded already, or slow failures would let retries take all claims.
+std::size_t Parking::room_to_load(std::size_t wanted) const
 {
-    if (due_.empty())
-        return std::nullopt;
-    if (const auto &last = *due_.rbegin(); last.first > now + longest_retry_delay)
-        return std::pair(now, last.second);
-    return *due_.begin();
+    return std::max(pace_.load_size(wanted + loaded_), loaded_) - loaded_;
 }
 
+// Nobody has to wait for longer than longest_retry_delay: a later time was told by a clock that has been set back
+// since.
 std::optional<WallTime> Parking::next_due(WallTime now) const
 {
-    const auto probe = circuits_.next_due(now);
-    const auto first = next(now);
-    return first ? std::min(first->first, probe.value_or(WallTime::max())) : probe;
+    WallTime due = circuits_.next_due(now).value_or(WallTime::max());
+    if (!ready_.empty() || (!due_.empty() && due_.rbegin()->first > now + longest_retry_delay))
+        due = std::min(due, now);
+    if (!due_.empty())
+        due = std::min(due, due_.begin()->first);
+    if (due == WallTime::max() || room_to_load(1) == 0)
+        return std::nullopt;
+    return pace_.next_load(now) > now ? std::max(due, pace_.next_load(now)) : due;
+}
+
+void Parking::collect_due(WallTime now)
+{
+    while (!due_.empty()) {
+        const auto next = due_.begin()->first <= now ? due_.begin() : std::prev(due_.end());
+        const auto [due, id] = *next;
+        if (due > now && due <= now + longest_retry_delay)
+            return;
+        due_.erase(next);
+        ready_.emplace(entries_.at(id).origin.tenant, due, id);
+    }
+}
+
+EventId Parking::next_ready()
+{
+    const auto next = ready_.upper_bound({last_tenant_, WallTime::max(), EventId{}});
+    const auto &[tenant, due, id] = next == ready_.end() ? *ready_.begin() : *next;
+    last_tenant_ = tenant;
+    return id;
 }
 
 std::vector<EventId> Parking::due(std::size_t most, WallTime now)
 {
+    most = pace_.next_load(now) > now ? 0 : room_to_load(most);
+    if (most == 0)
+        return {};
     for (const EventId id : circuits_.take_due(most, now))
         if (const auto found = entries_.find(id); found != entries_.end() && is_head(id, found->second))
             schedule(id, found->second, now);
     std::vector<EventId> ids;
-    while (ids.size() < most) {
-        const auto first = next(now);
-        if (!first || first->first > now)
-            break;
-        const EventId id = first->second;
+    for (collect_due(now); ids.size() < most && !ready_.empty(); collect_due(now)) {
+        const EventId id = next_ready();
         Entry &entry = entries_.at(id);
         if (holds_route(id, *entry.route->name)) {
             unschedule(id, entry);

@@ -19,9 +19,14 @@ std::vector<TransformCall> TransformStage::next_calls(bool ahead, WallTime now)
 {
     settle_decided(now);
     selected_.clear();
+    selected_at_ = now;
+    if (turns_.is_turn_of_newest(now))
+        selected_ = claims_.newest_keys(
+            [&](const Claim &claim) { return claim.transform == Transform::pending && !ledger_.has_failed(claim); },
+            transform_batch);
     // Retries are likely to fail or hang again, so every other run leaves them out.
     with_retries_ = !with_retries_;
-    if (!with_retries_)
+    if (selected_.empty() && !with_retries_)
         select(false, ahead);
     if (selected_.empty())
         select(true, ahead);
@@ -71,10 +76,16 @@ void TransformStage::apply(TransformResults results, WallTime now)
             dispatcher_.set_body(*seq++, std::move(bodies.front()));
     }
     if (results.failure) {
+        if (ledger_.has_failed(claims_[*seq]))
+            turns_.leave_out(selected_at_, now);
+        else
+            turns_.first_try_failed(selected_at_, now);
         claims_[*seq].transform = Transform::failed;
         failures_[*seq] = std::move(*results.failure);
     }
     settle_decided(now);
+    if (results.failure)
+        ledger_.parking().pace().failure_took(now - selected_at_);
 }
 
 // Settling a claim adds or removes only later ones.

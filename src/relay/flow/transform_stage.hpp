@@ -5,6 +5,7 @@
 #pragma once
 
 #include "relay/flow/dispatcher.hpp"
+#include "relay/flow/slow_turns.hpp"
 #include "relay/message/transform.hpp"
 
 namespace outbox::relay {
@@ -33,6 +34,8 @@ class TransformStage {
     Dispatcher &dispatcher_;
     std::string destination_;
     bool with_retries_ = false; // in the last run
+    SlowTurns turns_;
+    WallTime selected_at_{};
     std::vector<Seq> selected_;
     std::map<Seq, TransformFailure> failures_; // of the claims that have failed
 };

@@ -2,6 +2,7 @@
 // takes effect exactly once.
 #include "relay/lane/session.hpp"
 
+#include "relay/flow/slow_turns.hpp"
 #include "relay/handler/runner.hpp"
 #include "log/causation.hpp"
 #include "relay/message/envelope.hpp"
@@ -36,13 +37,14 @@ class HandlerSession final : public Session {
     Time rate_limited_until() const override { return rate_.next(); }
     void wait(const Now &now) override;
     void hold_back();
-    std::vector<Seq> next_batch() const;
+    std::vector<Seq> next_batch();
     void handle(const std::vector<Seq> &batch);
     void apply(const transport::Outcome &outcome, const Now &now);
     void show_progress(WaitReason reason);
 
     HandlerRunner runner_{lane_.config.options.handler};
     RateLimit rate_{lane_.config.max_rate};
+    SlowTurns turns_;
     bool locked_out_ = false;
     bool has_failed_ = false; // the last batch
 };
@@ -50,10 +52,15 @@ class HandlerSession final : public Session {
 void HandlerSession::deliver()
 {
     locked_out_ = false;
-    // Failures can be slow, so new events must not wait for all the retries that have been read.
-    if ((std::exchange(has_failed_, false) || claims_.unsettled() == 0) && read())
+    // Failures can be slow, so new events must not wait for all the retries that have been read. Nor for one probe for
+    // each chunk of a long run of bad events.
+    const bool seeks_newest = ledger_.parking().circuits().any_open() && turns_.is_turn_of_newest(wall_now());
+    const bool has_read = (std::exchange(has_failed_, false) || claims_.unsettled() == 0 || seeks_newest) && read();
+    if (has_read)
         show_progress(WaitReason::events);
     hold_back();
+    if (has_read && seeks_newest && is_behind())
+        return;
     if (claims_.unsettled() > 0 && !yielding() && rate_.allows(transport::Clock::now()))
         handle(next_batch());
 }
@@ -88,29 +95,28 @@ Claim HandlerSession::make_claim(const log::EventView &event, Time now) const
 }
 
 // Reading order is the order within each key. A failure ends the batch and parks the rest of its key.
-std::vector<Seq> HandlerSession::next_batch() const
+// After a failed retry, the untried keys go first.
+std::vector<Seq> HandlerSession::next_batch()
 {
     std::size_t room = runner_.batch_limit();
     if (const double rate = lane_.config.max_rate; rate > 0)
         room = std::min(room, 1 + static_cast<std::size_t>(rate * RateLimit::made_up_for / std::chrono::seconds(1)));
-    std::size_t found = 0;
-    if (const Circuits &circuits = ledger_.parking().circuits();
-        !circuits.empty() && circuits.policy(Circuits::function).turn() == FailurePolicy::Try::first) {
-        std::set<OrderingKey> retried;
-        std::vector<Seq> untried = claims_.find_at_rest([&](const Claim &claim) {
-            if (found == room || (claim.key && retried.contains(claim.key)))
-                return false;
-            if (ledger_.has_failed(claim)) {
-                retried.insert(claim.key);
-                return false;
-            }
-            ++found;
-            return true;
-        });
-        if (!untried.empty())
-            return untried;
-    }
-    return claims_.find_at_rest([&](const Claim &) { return found++ < room; });
+    std::set<OrderingKey> retried;
+    const auto is_untried = [&](const Claim &claim) {
+        if (!ledger_.has_failed(claim))
+            return !claim.key || !retried.contains(claim.key);
+        retried.insert(claim.key);
+        return false;
+    };
+    std::vector<Seq> batch;
+    if (const Circuits &circuits = ledger_.parking().circuits(); turns_.is_turn_of_newest(wall_now()))
+        batch = claims_.newest_keys(is_untried, room);
+    else if (!circuits.empty() && circuits.policy(Circuits::function).turn() == FailurePolicy::Try::first)
+        batch = claims_.find_at_rest(is_untried, room);
+    if (!batch.empty())
+        return batch;
+    turns_.end_turn();
+    return claims_.find_at_rest([](const Claim &) { return true; }, room);
 }
 
 void HandlerSession::handle(const std::vector<Seq> &batch)
@@ -119,13 +125,15 @@ void HandlerSession::handle(const std::vector<Seq> &batch)
     calls.reserve(batch.size());
     for (const Seq seq : batch)
         calls.push_back({claims_[seq].message->body, depth_of(*claims_[seq].message)});
+    const WallTime began = wall_now();
+    std::size_t handled = 0;
     const auto failure = runner_.transaction([&] {
         require_extension(lane_.identity);
         // With this lock, the checkpoint cannot be turned away, and no user can skip an event that is being handled.
         locked_out_ = !lock_parked(lane_.identity.relay_id);
         if (locked_out_ || !is_current())
             return;
-        const std::size_t handled = runner_.run(calls);
+        handled = runner_.run(calls);
         const Now now = Now::read();
         lane_.place.uncommitted = true;
         if (handled > 0)
@@ -137,9 +145,15 @@ void HandlerSession::handle(const std::vector<Seq> &batch)
     if (lane_.place.uncommitted)
         checkpoint().committed();
     has_failed_ = failure.has_value();
-    if (failure)
-        apply({failure->permanent ? Kind::unfit : Kind::failed, batch.front(), failure->error, failure->hint.c_str()},
-              Now::read());
+    if (failure && !ledger_.has_failed(claims_[batch.front()]))
+        turns_.first_try_failed(began, wall_now());
+    else if (handled == 0)
+        turns_.leave_out(began, wall_now());
+    if (!failure)
+        return;
+    const Now now = Now::read();
+    apply({failure->permanent ? Kind::unfit : Kind::failed, batch.front(), failure->error, failure->hint.c_str()}, now);
+    ledger_.parking().pace().failure_took(now.wall - began);
 }
 
 void HandlerSession::apply(const transport::Outcome &outcome, const Now &now)

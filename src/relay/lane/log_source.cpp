@@ -4,6 +4,7 @@
 #include "pg/settings.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/store/claim_board.hpp"
+#include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/commit_wakeup.hpp"
 #include "worker/registry.hpp"
@@ -20,9 +21,15 @@ LogSource::LogSource(LaneContext &lane, Ledger &ledger, Intake &intake)
 }
 
 // Outstanding events are reread in any case, because no parked event is retried before them.
+bool LogSource::is_held() const
+{
+    return ledger_.parking().full() && !reader_.rereading() && !reader_.position().ahead;
+}
+
+// A probe that is on its way must not be read a second time.
 bool LogSource::may_read() const
 {
-    return !reader_.at_limit() && (!ledger_.parking().full() || reader_.rereading());
+    return !reader_.at_limit() && !is_held() && !ledger_.has_probe();
 }
 
 bool LogSource::has_unread() const
@@ -33,7 +40,7 @@ bool LogSource::has_unread() const
 LogSource::Time LogSource::next_deadline() const
 {
     if (!may_read())
-        return Time::max();
+        return reader_.at_limit() || ledger_.has_probe() ? Time::max() : probes_.next_at();
     if (has_unread())
         return caught_up_ ? pace_.next() : read_at_;
     return read_at_ + poll_.current(std::chrono::milliseconds(settings::poll_interval_min),
@@ -57,9 +64,15 @@ std::optional<log::Position> LogSource::position_ahead()
     return lookahead_->look(reader_.position(), settings::max_claims, settings::kilobytes(settings::max_claims_size));
 }
 
+bool LogSource::is_of_lane(const log::EventView &head) const
+{
+    return lane_.config.lanes == 1 ||
+           lane_of(ordering_key_of(head), head.id, lane_.config.lanes) == lane_.identity.lane;
+}
+
 bool LogSource::is_wanted(const log::EventView &head, Passed &passed) const
 {
-    if (lane_.config.lanes > 1 && lane_of(ordering_key_of(head), head.id, lane_.config.lanes) != lane_.identity.lane) {
+    if (!is_of_lane(head)) {
         passed.other_lanes = true;
         return false;
     }
@@ -70,8 +83,41 @@ bool LogSource::is_wanted(const log::EventView &head, Passed &passed) const
     return false;
 }
 
+bool LogSource::read_probe()
+{
+    std::optional<Claim> probe;
+    in_transaction("looking for a probe", [&] {
+        require_extension(lane_.identity);
+        probes_.read_next(
+            lane_.identity.relay_id, reader_,
+            [&](const log::EventView &head) { return is_of_lane(head) && lane_.config.options.filter.passes(head); },
+            [&](const log::EventView &event) { probe = intake_.make_claim(event, transport::Clock::now()); });
+        if (probe && !filter_is_current())
+            lane_.changes_seen = config_changes() - 1;
+    });
+    if (probe && config_changes() == lane_.changes_seen)
+        ledger_.add_probe(std::move(*probe));
+    return ledger_.has_probe();
+}
+
+void LogSource::look_up_keys()
+{
+    Parking &parking = ledger_.parking();
+    std::set<std::uint64_t> unknown;
+    for (const Claim &claim : chunk_)
+        if (claim.key && !parking.knows(claim.id, claim.key))
+            unknown.insert(*claim.key);
+    if (!unknown.empty())
+        for (const std::uint64_t key : find_parked_keys(lane_.identity.relay_id, unknown))
+            parking.expect_rows(key);
+}
+
 bool LogSource::read(std::size_t room)
 {
+    if (const auto id = ledger_.take_delivered_probe())
+        reader_.settle_ahead(*id);
+    if (is_held())
+        return read_probe();
     worker::await_commits();
     const Now now = Now::read();
     const log::WindowReader::Limits limits{static_cast<std::int64_t>(room), settings::kilobytes(settings::batch_bytes)};
@@ -97,6 +143,8 @@ bool LogSource::read(std::size_t room)
             reader.read_ahead(std::move(*ahead), take, screen);
         else
             end = reader.read(limits, take, screen);
+        if (ledger_.parking().has_rows_on_disk())
+            look_up_keys();
         if (passed.filtered.total() > 0 && !filter_is_current())
             lane_.changes_seen = config_changes() - 1; // a direct UPDATE announces nothing
     });

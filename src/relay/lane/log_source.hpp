@@ -8,6 +8,7 @@
 #include "relay/flow/poll_interval.hpp"
 #include "relay/flow/read_pace.hpp"
 #include "relay/lane/lane_context.hpp"
+#include "relay/store/log_probes.hpp"
 
 namespace outbox::relay {
 
@@ -20,7 +21,8 @@ class LogSource {
     // Lets later events overtake a bulk write, if they have other keys.
     void look_ahead() { lookahead_.emplace(); }
 
-    // Reads at most `room` events, or up to max_claims that overtake. False: there were none for this lane.
+    // Reads at most `room` events, or up to max_claims that overtake, or a probe if the lane is full. False: there were
+    // none for this lane. If the parking has rows on disk or is full, the lane's changes must be in the table.
     bool read(std::size_t room);
     // When the next read is due.
     Time next_deadline() const;
@@ -36,7 +38,11 @@ class LogSource {
         bool other_lanes = false;
     };
 
+    bool is_held() const;
     bool may_read() const;
+    bool read_probe();
+    void look_up_keys();
+    bool is_of_lane(const log::EventView &head) const;
     bool is_wanted(const log::EventView &head, Passed &passed) const;
     bool filter_is_current();
     std::optional<log::Position> position_ahead();
@@ -46,6 +52,7 @@ class LogSource {
     Intake &intake_;
     log::WindowReader reader_;
     std::optional<log::Lookahead> lookahead_;
+    LogProbes probes_;
     PollInterval poll_;
     ReadPace pace_;
     std::vector<Claim> chunk_;

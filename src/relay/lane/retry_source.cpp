@@ -12,8 +12,47 @@ using transport::Clock;
 namespace {
 
 constexpr auto read_interval = 20ms;
+constexpr auto walk_interval = 1s;
+constexpr std::size_t rows_per_walk = 5000;
 
 } // namespace
+
+// The most entries that come from the disk at once.
+std::size_t RetrySource::page_size() const
+{
+    return std::clamp<std::size_t>(lane_.config.parking.max_parked / 10, 1, 1000);
+}
+
+// Of more than max_parked rows, it takes the oldest, and those that have claims. The walk then begins with the newest,
+// because they are the likeliest to lie outside a run of bad events.
+void RetrySource::load_entries(Parking &parking, bool retries_now)
+{
+    const int relay_id = lane_.identity.relay_id;
+    std::optional<log::EventId> last;
+    load_parked(relay_id, [&](ParkedRow row) {
+        if (retries_now && row.reason == Reason::refused && row.next_attempt > wall_now())
+            row.next_attempt = wall_now();
+        if (lane_of(row.key, row.id, lane_.config.lanes) == lane_.identity.lane)
+            parking.restore(row);
+        if (parking.entries() == lane_.config.parking.max_parked)
+            last = row.id;
+        return !last;
+    });
+    const std::size_t rest = last ? count_parked_after(relay_id, *last) : 0;
+    if (rest == 0)
+        return;
+    std::vector<log::EventId> claimed;
+    ledger_.claims().for_each_unsettled([&](const Claim &claim) {
+        if (claim.parked && claim.id > *last)
+            claimed.push_back(claim.id);
+    });
+    for (const ParkedRow &row : load_parked(relay_id, {}, 0, claimed))
+        parking.restore(row);
+    parking.note_rows_on_disk(rest / lane_.config.lanes);
+    walked_to_ = id_before_newest(relay_id, page_size());
+    walk_at_ = {};
+    evictions_before_walk_.reset();
+}
 
 void RetrySource::reload(bool probe_now)
 {
@@ -31,12 +70,7 @@ void RetrySource::reload(bool probe_now)
         require_extension(lane_.identity);
         if (!lane_.config.parking.dead_blocks)
             release_dead(relay_id);
-        load_parked(relay_id, [&](ParkedRow row) {
-            if (has_new_options && row.reason == Reason::refused && row.next_attempt > wall_now())
-                row.next_attempt = wall_now();
-            if (lane_of(row.key, row.id, lane_.config.lanes) == lane_.identity.lane)
-                parking.restore(row);
-        });
+        load_entries(parking, has_new_options);
         skipped = load_skipped(relay_id);
     });
     ledger_.reload(std::move(parking), std::move(skipped), probe_now || has_new_options, wall_now());
@@ -85,6 +119,69 @@ bool RetrySource::read(std::size_t room)
         else
             parking.forget(id, now.wall);
     return !chunk.empty();
+}
+
+// Goes through the table a page at a time, again and again, and adds the rows that have no entry. Each row thus gets
+// its retries, and a repair drains them all. That is quick only while there is room for them.
+void RetrySource::walk(std::set<std::uint64_t> &keys, std::vector<log::EventId> &ids)
+{
+    Parking &parking = ledger_.parking();
+    const auto rows = list_parked(lane_.identity.relay_id, walked_to_, rows_per_walk);
+    auto row = rows.begin();
+    for (; row != rows.end() && keys.size() + ids.size() < page_size(); ++row) {
+        const auto &[id, key] = *row;
+        walked_to_ = id;
+        if (lane_of(key, id, lane_.config.lanes) != lane_.identity.lane || parking.contains(id))
+            continue;
+        evictions_before_walk_.reset();
+        if (!key)
+            ids.push_back(id);
+        else if (!parking.knows(id, key))
+            keys.insert(*key);
+    }
+    const bool has_room = 2 * parking.entries() < lane_.config.parking.max_parked;
+    walk_at_ = Clock::now() + (has_room && keys.size() + ids.size() > 0 ? 0s : walk_interval);
+    if (row != rows.end() || rows.size() == rows_per_walk)
+        return;
+    if (evictions_before_walk_ == parking.evictions())
+        parking.note_all_in_memory();
+    evictions_before_walk_ = parking.evictions();
+    walked_to_ = {};
+}
+
+void RetrySource::swap_entries()
+{
+    Parking &parking = ledger_.parking();
+    parking.shed(ledger_.claims());
+    in_transaction("reading parked events", [&] {
+        require_extension(lane_.identity);
+        std::set<std::uint64_t> keys;
+        std::vector<log::EventId> ids;
+        if (parking.has_rows_on_disk() && walk_at_ <= Clock::now())
+            walk(keys, ids);
+        const std::set<std::uint64_t> &wanted = parking.wanted_keys();
+        const std::size_t wanted_keys = std::min(wanted.size(), rows_per_walk);
+        std::copy_n(wanted.begin(), wanted_keys, std::inserter(keys, keys.end()));
+        // The second row tells whether a key has more.
+        const std::size_t per_key = 1 + std::max<std::size_t>(page_size() / std::max<std::size_t>(keys.size(), 1), 1);
+        std::unordered_map<std::uint64_t, std::size_t> counts;
+        const WallTime now = wall_now();
+        for (const ParkedRow &row : load_parked(lane_.identity.relay_id, keys, per_key, ids)) {
+            parking.take_from_disk(row, now);
+            if (row.key)
+                ++counts[*row.key];
+        }
+        for (const std::uint64_t key : keys)
+            parking.end_rows(key, counts[key] == per_key);
+    });
+}
+
+RetrySource::Time RetrySource::next_swap() const
+{
+    const Parking &parking = ledger_.parking();
+    if (!parking.wanted_keys().empty() || parking.must_shed())
+        return {};
+    return parking.has_rows_on_disk() ? walk_at_ : Time::max();
 }
 
 void RetrySource::expire(const Now &now)

@@ -17,24 +17,35 @@ class RetrySource {
     {
     }
 
-    // These two require that the lane's own changes are in the table.
+    // These three require that the lane's own changes are in the table.
     void reload(bool probe_now);
     bool read(std::size_t room); // false: nothing was loaded
+    // Keeps the entries within max_parked, and brings back rows that are only on disk.
+    void swap_entries();
 
     // Copies the failure policies to the lane's statistics, for its health and for its next session.
     void share_policies() const;
     void expire(const Now &now);
     // When the next read is due.
     Time next_deadline(const Now &now) const;
+    // When swap_entries() is due.
+    Time next_swap() const;
     bool locked_out() const { return locked_out_; }
 
   private:
+    std::size_t page_size() const;
+    void load_entries(Parking &parking, bool retries_now);
+    void walk(std::set<std::uint64_t> &keys, std::vector<log::EventId> &ids);
+
     LaneContext &lane_;
     Ledger &ledger_;
     const Intake &intake_;
     const log::WindowReader &reader_;
     Time read_after_{};
     Time expire_at_{};
+    Time walk_at_{};
+    log::EventId walked_to_;
+    std::optional<std::uint64_t> evictions_before_walk_; // empty: this pass has met a row without an entry
     bool is_loaded_ = false;
     bool locked_out_ = false; // by a user's transaction
 };

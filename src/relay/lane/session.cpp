@@ -127,7 +127,8 @@ Intake::Time Session::next_work(const Now &now) const
 {
     if (claims_.unsettled() > 0 || log_.has_unread() || parked_changed_)
         return now.steady;
-    return std::min(retries_.next_deadline(now), next_delivery(now));
+    const Time probe = ledger_.parking().full() ? log_.next_deadline() : Time::max();
+    return std::min({retries_.next_deadline(now), retries_.next_swap(), probe, next_delivery(now)});
 }
 
 std::optional<SessionEnd> Session::end_requested()
@@ -153,11 +154,26 @@ std::optional<SessionEnd> Session::end_requested()
 bool Session::read()
 {
     const Now now = Now::read();
-    const bool retries =
-        room() > 0 && retries_.next_deadline(now) <= now.steady && checkpoint_.write_parked() && retries_.read(room());
-    const bool fresh =
-        room() > 0 && log_.next_deadline() <= now.steady && !checkpoint_.buffer_full() && log_.read(room());
+    if (!yielding_ && retries_.next_swap() <= now.steady && checkpoint_.write_parked())
+        retries_.swap_entries();
+    // Retries leave half of the claims to the log.
+    const std::size_t free = static_cast<std::size_t>(settings::max_claims) - claims_.unsettled();
+    const bool retries = room() > 0 && retries_.next_deadline(now) <= now.steady && checkpoint_.write_parked() &&
+                         retries_.read(std::min(room(), (free + 1) / 2));
+    const bool fresh = room() > 0 && log_.next_deadline() <= now.steady && may_read_log() &&
+                       (!needs_table() || checkpoint_.write_parked()) && log_.read(room());
     return retries || fresh;
+}
+
+// Only outbox.parked can tell whether the key of a new event or probe has parked events.
+bool Session::needs_table() const
+{
+    return ledger_.parking().has_rows_on_disk() || ledger_.parking().full();
+}
+
+bool Session::may_read_log() const
+{
+    return !checkpoint_.buffer_full() && !(needs_table() && checkpoint_.locked_out());
 }
 
 // How many events the next read may claim.
@@ -176,8 +192,9 @@ long Session::sleep_time(Time deadline, bool wants_events, const Now &now) const
 {
     Time due = std::min(deadline, checkpoint_.next_deadline());
     if (wants_events && room() > 0)
-        due = std::min({due, checkpoint_.locked_out() ? Time::max() : retries_.next_deadline(now),
-                        checkpoint_.buffer_full() ? Time::max() : log_.next_deadline()});
+        due = std::min(
+            {due, checkpoint_.locked_out() ? Time::max() : std::min(retries_.next_deadline(now), retries_.next_swap()),
+             may_read_log() ? log_.next_deadline() : Time::max()});
     due = std::clamp<Time>(due, now.steady, now.steady + longest_wait);
     return std::chrono::ceil<std::chrono::milliseconds>(due - now.steady).count();
 }

@@ -91,6 +91,8 @@ class Session : protected Intake {
 
   private:
     SessionEnd loop();
+    bool needs_table() const;
+    bool may_read_log() const;
     std::size_t room() const;
     Time next_work(const Now &now) const;
     bool is_lock_lasting();

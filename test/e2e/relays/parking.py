@@ -100,17 +100,18 @@ def test_what_no_queue_takes_within_unroutable_ttl_is_dead_and_its_key_goes_on(s
     assert stage.stats()["parked"] == 0
 
 
-def test_above_max_parked_the_lane_reads_no_more_names_the_routing_keys_and_goes_on_when_they_are_out(stage, only):
+def test_at_max_parked_the_lane_names_the_routing_keys_and_reads_on_only_after_a_success(stage, only):
     alter(stage, '{"max_parked": 100, "max_in_flight": 50, "batch_size": 50}')
     only("good.#")
     emit(stage, "bad.type", count=1000)
-    emit(stage, "good.type")
     now = stage.wait_state("holding")
     assert "bad.type" in now["detail"]
     time.sleep(2)
     now = stage.stats()
-    assert 100 <= now["parked"] <= 200 and now["parked"] + now["backlog"] == 1001
-    assert types(read_queue(stage.broker, stage.queue, (), quiet=0.5)) == []
+    assert 100 <= now["parked"] <= 200 and now["parked"] + now["backlog"] == 1000
+    emit(stage, "good.type")
+    wait_parked(stage, 1000)
+    assert stage.stats()["confirmed"] == 1
     stage.broker.declare(stage.queue, binding="#")
     report = stage.report()
     assert report.exact(), report
