@@ -17,6 +17,10 @@ struct Delivery {
     relay::ParkedRow row; // as it is parked, or with only its ID and key
     bool is_retry = false;
     std::unique_ptr<const log::OwnedEvent> event;
+    bool is_ahead = false; // a probe from the end of the log (relay/store/log_probes.hpp)
+
+    // Unless the client settles it, the position has to come back for it.
+    bool is_passed_in_log() const { return !is_retry && !is_ahead; }
 };
 
 struct Batch {
@@ -27,6 +31,7 @@ struct Batch {
     Failures failures;      // before the batch
     relay::WallTime read_at;
     std::int64_t parked = 0; // the lane's parked events before the batch
+    std::int64_t stored = 0; // the same by ParkedSummary, which may count too many
 
     // What was read, and needs no client.
     std::vector<relay::ParkedRow> waiting; // behind a parked event of their key, or passed over for a probe

@@ -20,7 +20,7 @@ constexpr std::int64_t rows_per_query = 1000;
 // A batch that is not full ends after so many passed events, so that its events do not wait for a long search.
 constexpr std::int64_t longest_search = 100'000;
 constexpr std::chrono::minutes recount_interval{1};
-// Each probe may park that many events to get past a run of bad ones, until half of max_parked is used.
+// Each probe may park that many events to get past a run of bad ones.
 constexpr std::int64_t longest_leap = 1000;
 // A client may stop at its first empty batch, so untried events come without a pause at first.
 constexpr SearchPace client_pace{0};
@@ -42,27 +42,37 @@ class BatchReader {
         // After a recount, the summary may include the events of other lanes, which are not this lane's arrears.
         batch_.parked = relay_.lanes == 1 ? summary_.rows : std::min(summary_.rows, policy_.waiting());
         policy_.count(batch_.parked, 0, now_);
-        batch_.is_held = summary_.rows >= max_parked_;
-        if (limits_.has_retries && order_.takes_turns(policy_, now_)) {
-            read_in_turns();
-        } else {
-            if (limits_.has_retries && summary_.none_due_until <= Clock::now() && !read_due({.due = {.until = now_}}))
-                summary_.none_due_until = next_due(relay_, batch_.lane, now_);
+        batch_.stored = summary_.rows;
+        check_room();
+        if (batch_.is_held && limits_.has_retries && read_probe())
+            return std::move(batch_);
+        if (!limits_.has_retries)
             read_log();
-        }
+        else if (order_.takes_turns(policy_, now_))
+            read_in_turns();
+        else
+            read_in_order();
+        if (batch_.is_held)
+            summary_.none_due_until = std::min(summary_.none_due_until, summary_.probes.next_at());
         return std::move(batch_);
     }
 
   private:
     void update_summary();
     void reconsider_failures();
+    std::int64_t room_to_park();
+    bool read_probe();
+    void read_in_order();
     void read_in_turns();
+    bool read_other_tenants(std::optional<Try> kind);
+    void note_next_due(relay::WallTime next_probe);
     void read_turn(Try kind);
     bool read_kind(Try kind);
-    std::optional<relay::WallTime> read_due(const TryOrder::Search &search);
+    std::optional<relay::WallTime> read_due(const TryOrder::Search &search, const std::vector<int> &left_out = {});
     void add_parked(std::span<const relay::ParkedRow> rows);
     void keep_newest_key(std::size_t among);
     void read_log();
+    bool is_of_lane(const log::EventView &head) const;
     bool is_wanted(const log::EventView &head);
     void filter_out(const log::EventView &head);
     void take(const log::EventView &event);
@@ -82,6 +92,8 @@ class BatchReader {
     FailurePolicy &policy_ = batch_.failures.policy;
     TryOrder &order_ = batch_.failures.order;
     const relay::WallTime now_ = batch_.read_at;
+    // Parked events keep failing, so none is read now.
+    const bool rests_ = batch_.failures.pace.next_load(now_) > now_;
     std::size_t bytes_ = 0;
     std::unordered_set<std::string_view> event_ids_;
     std::set<log::EventId> retries_;
@@ -102,11 +114,19 @@ void BatchReader::update_summary()
         order_.nothing_is_parked(now_);
         summary_ = {.relay_changes = relay_changes, .none_due_until = Clock::time_point::max()};
     } else if (summary_.relay_changes != relay_changes ||
-               (summary_.rows >= max_parked_ && now - summary_.found_full_at > recount_interval)) {
+               (room_to_park() <= 0 && now - summary_.found_full_at > recount_interval)) {
         summary_ = {.relay_changes = relay_changes, .rows = count_parked(relay_, batch_.lane, max_parked_)};
         if (summary_.rows >= max_parked_)
             summary_.found_full_at = now;
     }
+}
+
+// As in relay::Parking::full(), the lane may grow by max_parked after each success. It reads on to a delivered probe.
+std::int64_t BatchReader::room_to_park()
+{
+    std::int64_t &at_success = batch_.failures.parked_at_success;
+    at_success = std::min(at_success, summary_.rows);
+    return batch_.progress.position.ahead ? max_parked_ : at_success + max_parked_ - summary_.rows;
 }
 
 // An operator may have asked for retries, or removed the failed events. Or only another relay has changed.
@@ -120,36 +140,85 @@ void BatchReader::reconsider_failures()
     forget_settled_failures(relay_, batch_.lane, batch_.failures);
 }
 
-// If there is nothing to deliver, the summary says when a waiting client must look again.
+bool BatchReader::read_probe()
+{
+    if (summary_.probes.next_at() > Clock::now())
+        return false;
+    summary_.probes.read_next(
+        relay_.relay_id, log::WindowReader(batch_.progress.position, relay_.lanes_change.value_or(state_.snapshot)),
+        [&](const log::EventView &head) { return is_of_lane(head) && relay_.options->filter.passes(head); },
+        [&](const log::EventView &event) {
+            add(event, {.id = event.id}, false);
+            batch_.deliveries.back().is_ahead = true;
+        });
+    return !batch_.deliveries.empty();
+}
+
+// A waiting client looks again at that time.
+void BatchReader::note_next_due(relay::WallTime next_probe)
+{
+    const auto steady = [&](relay::WallTime time) { return Clock::now() + (time - now_); };
+    summary_.none_due_until =
+        rests_ ? steady(batch_.failures.pace.next_load(now_)) : next_due(relay_, batch_.lane, now_);
+    if (next_probe != relay::WallTime::max())
+        summary_.none_due_until = std::min<Clock::time_point>(summary_.none_due_until, steady(next_probe));
+}
+
+void BatchReader::read_in_order()
+{
+    if (summary_.none_due_until <= Clock::now() && !read_other_tenants(std::nullopt) &&
+        !read_due({.due = {.until = now_}}))
+        note_next_due(relay::WallTime::max());
+    read_log();
+}
+
 void BatchReader::read_in_turns()
 {
     batch_.backs_off = policy_.is_backing_off();
     summary_.none_due_until = {};
+    if (!batch_.backs_off && read_other_tenants(std::nullopt))
+        return read_log();
     const relay::WallTime next_probe = TryOrder::take_turns(policy_, client_pace, now_, [&](Try kind) {
         read_turn(kind);
         return !batch_.deliveries.empty();
     });
-    if (!batch_.deliveries.empty())
-        return;
-    summary_.none_due_until = next_due(relay_, batch_.lane, now_);
-    if (next_probe != relay::WallTime::max())
-        summary_.none_due_until =
-            std::min<Clock::time_point>(summary_.none_due_until, Clock::now() + (next_probe - now_));
+    if (batch_.deliveries.empty())
+        note_next_due(next_probe);
+}
+
+// While some tenants keep failing, the due events of the others go first. Returns whether there are any.
+bool BatchReader::read_other_tenants(std::optional<Try> kind)
+{
+    FailingTenants &tenants = batch_.failures.tenants;
+    const std::vector<int> failing = tenants.list();
+    if (failing.empty() || rests_)
+        return false;
+    const auto due_at = read_due({kind, {std::min(tenants.others_due_from, now_), now_}}, failing);
+    if (!kind && !due_at)
+        tenants.others_due_from = now_;
+    return due_at.has_value();
 }
 
 void BatchReader::read_turn(Try kind)
 {
     if (!policy_.is_backing_off()) {
-        if (read_kind(kind) || kind == Try::first)
+        // A failure ends the batch, so untried events begin with those from where the last one has not failed.
+        const bool starts_with_log = kind == Try::first && !batch_.failures.has_failed_in_log;
+        if (starts_with_log)
+            read_log();
+        const bool has_parked = batch_.deliveries.size() < limits_.events && !has_ended_ && read_kind(kind);
+        if (!starts_with_log && (has_parked || kind == Try::first))
             read_log();
         return;
     }
     const std::size_t wanted = std::exchange(limits_.events, 1);
     // The log has the newest keys, and all others are parked.
     const bool starts_with_log = kind == Try::first && !order_.has_promising() && !policy_.probes_oldest();
+    if (kind == Try::retry && read_other_tenants(kind))
+        return;
     if (!starts_with_log && (read_kind(kind) || kind == Try::retry))
         return;
-    const std::size_t leap = std::clamp<std::int64_t>(max_parked_ / 2 - summary_.rows, 1, longest_leap);
+    const std::size_t leap = std::clamp<std::int64_t>(room_to_park(), 1, longest_leap);
     limits_.events = std::max(wanted, leap);
     read_log();
     limits_.events = 1;
@@ -162,13 +231,18 @@ void BatchReader::read_turn(Try kind)
 // Returns whether any parked event is due.
 bool BatchReader::read_kind(Try kind)
 {
-    return order_.find(kind, policy_, now_, [&](const TryOrder::Search &search) { return read_due(search); });
+    return !rests_ &&
+           order_.find(kind, policy_, now_, [&](const TryOrder::Search &search) { return read_due(search); });
 }
 
 // Returns when the first of the events became due, if there is any.
-std::optional<relay::WallTime> BatchReader::read_due(const TryOrder::Search &search)
+std::optional<relay::WallTime> BatchReader::read_due(const TryOrder::Search &search, const std::vector<int> &left_out)
 {
-    const std::vector<relay::ParkedRow> due = load_due(relay_, batch_.lane, search, limits_.events);
+    if (rests_)
+        return std::nullopt;
+    const std::vector<relay::ParkedRow> due =
+        load_due(relay_, batch_.lane, search, batch_.failures.pace.load_size(limits_.events - batch_.deliveries.size()),
+                 left_out);
     if (due.empty())
         return std::nullopt;
     for (auto from = due.begin(); from != due.end() && !has_ended_;) {
@@ -241,12 +315,17 @@ void BatchReader::read_log()
         position.outstanding.insert(*left_over_);
 }
 
+bool BatchReader::is_of_lane(const log::EventView &head) const
+{
+    return relay::lane_of(relay::ordering_key_of(head), head.id, relay_.lanes) == batch_.lane;
+}
+
 bool BatchReader::is_wanted(const log::EventView &head)
 {
     const bool passes = relay_.options->filter.passes(head);
     if (!passes)
         worker::ignore_kind(slot_, log::kind_of(head));
-    if (relay::lane_of(relay::ordering_key_of(head), head.id, relay_.lanes) != batch_.lane) {
+    if (!is_of_lane(head)) {
         ++batch_.passed;
         return false;
     }
@@ -317,7 +396,7 @@ void BatchReader::set_aside_held_events(std::size_t first)
 
 void BatchReader::check_room()
 {
-    batch_.is_held = summary_.rows + std::ssize(batch_.waiting) >= max_parked_;
+    batch_.is_held = std::ssize(batch_.waiting) >= room_to_park();
     is_full_ = has_ended_ || batch_.is_held || batch_.deliveries.size() >= limits_.events ||
                batch_.passed >= (batch_.deliveries.empty() ? limits_.passed : longest_search);
 }
@@ -335,7 +414,7 @@ void keep_if(Batch &batch, const std::function<bool(const relay::ParkedRow &)> &
     for (Delivery &delivery : std::exchange(batch.deliveries, {})) {
         if (is_kept(delivery.row))
             batch.deliveries.push_back(std::move(delivery));
-        else if (!delivery.is_retry)
+        else if (delivery.is_passed_in_log())
             batch.progress.position.outstanding.insert(delivery.row.id);
     }
 }

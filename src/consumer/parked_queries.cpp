@@ -16,6 +16,7 @@ std::string due_rows_query(const std::string &condition, const std::string &dire
           FROM (SELECT id, key_hash FROM outbox.parked AS p
                  WHERE relay_id = $1 AND state = 'parked' AND next_attempt_at BETWEEN $6 AND $4 AND )sql" +
            condition + R"sql(
+                   AND hashtext(coalesce(workspace_id, '')) <> ALL ($7)
                    AND ($2 = 1 OR outbox.lane_of_key($2, id, entity_type, entity_id, ordering_key) = $3)
                    AND (key_hash IS NULL
                         OR id = (SELECT id FROM outbox.parked
@@ -35,7 +36,7 @@ std::string due_rows_query(const std::string &condition, const std::string &dire
 } // namespace
 
 std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, const TryOrder::Search &search,
-                                       std::size_t most)
+                                       std::size_t most, const std::vector<int> &left_out)
 {
     const auto &[kind, due, is_newest_first] = search;
     using Query = pg::Query<std::int64_t, bool, std::int64_t, int, bool, pg::Time, std::optional<pg::Time>>;
@@ -49,7 +50,7 @@ std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, con
     std::vector<relay::ParkedRow> rows;
     std::optional<std::int64_t> blocked_head; // a dead event in the middle of its key holds back the rest
     for (const auto &[head, is_blocking, id, attempts, late, since, due_at] :
-         select({relay.relay_id, relay.lanes, lane, due.until, static_cast<std::int64_t>(most), due.from})) {
+         select({relay.relay_id, relay.lanes, lane, due.until, static_cast<std::int64_t>(most), due.from, left_out})) {
         if (is_blocking)
             blocked_head = head;
         if (head != blocked_head)

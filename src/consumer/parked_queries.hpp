@@ -1,7 +1,7 @@
 // The order of parked events, decided by queries. C++ regime, as the owner of the log.
 //
 // The first event of a key, its *head*, has a next_attempt_at unless it is dead. When that is due, the rest of the key
-// follows it. So the search for due events never reads those that wait, of which there can be max_parked per lane. A
+// follows it. So the search for due events never reads those that wait, of which there can be millions. A
 // client keeps that invariant for the keys that it changes. After any other change, the keeper restores it.
 #pragma once
 
@@ -12,9 +12,9 @@
 namespace outbox::consumer {
 
 // Due heads, each followed by the rest of its key. Without a kind, all rows are in the order of their IDs instead.
-// The rows have no key.
+// The rows have no key. Heads of the tenants in `left_out` (failing_tenants.hpp) are not looked for.
 std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, const TryOrder::Search &search,
-                                       std::size_t most);
+                                       std::size_t most, const std::vector<int> &left_out);
 
 // Like relay::retry_parked(), but it does not wait for the rows that a client is changing. Returns whether there were
 // any.

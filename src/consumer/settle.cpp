@@ -6,6 +6,10 @@
 #include "relay/store/tally_table.hpp"
 #include "stats/lane_stats.hpp"
 
+extern "C" {
+#include "common/hashfn.h"
+}
+
 namespace outbox::consumer {
 
 namespace {
@@ -24,12 +28,11 @@ relay::ParkedRow after_failure(const Delivery &delivery, Fate fate, const Batch 
     const ConsumerRelay &relay = batch.relay;
     const relay::ParkingRules rules = relay::parking_rules(*relay.options);
     relay::ParkedRow row = to_be_parked(delivery.row, relay, now);
-    const bool keeps_schedule = is_crowded(batch.parked, rules.max_parked);
-    const FailurePolicy::Failure failure{row.key.value_or(row.id.value), delivery.row.since, batch.is_held,
-                                         fate == Fate::hidden, keeps_schedule};
+    const FailurePolicy::Failure failure{.key = row.key.value_or(row.id.value),
+                                         .first_failed_at = delivery.row.since,
+                                         .is_own_fault = fate == Fate::hidden};
     Fault fault = policy.failed(failure, now);
-    if ((fault == Fault::unknown || (fault == Fault::event && !keeps_schedule)) &&
-        stats::other_lanes_fail(relay.relay_id, batch.lane, relay.lanes, policy, fault))
+    if (fault != Fault::destination && stats::other_lanes_fail(relay.relay_id, batch.lane, relay.lanes, policy, fault))
         fault = Fault::destination;
     const AttemptLimit::Verdict verdict =
         rules.attempt_limit().after_failure(row.attempts, fault, policy.grants_extra_try(failure, now));
@@ -47,6 +50,36 @@ std::string omissions_error()
 {
     return "its client left it out of outbox.ack_events() " + std::to_string(Omissions::times_to_fail) +
            " times in a row; a WHERE, or a join to a deleted row, may hide it";
+}
+
+// As hashtext() does it.
+int tenant_of(const Delivery &delivery)
+{
+    const std::string tenant = relay::in_database(std::string(delivery.event->workspace_id.value_or("")));
+    return static_cast<int>(
+        hash_bytes(reinterpret_cast<const unsigned char *>(tenant.data()), static_cast<int>(tenant.size())));
+}
+
+void note_success(Failures &failures, const Delivery &delivery, relay::WallTime now)
+{
+    if (delivery.row.key)
+        failures.hints.delivered(*delivery.row.key);
+    if (delivery.row.attempts > 0)
+        failures.policy.retry_succeeded(now);
+    if (delivery.is_retry)
+        failures.pace.succeeded();
+    if (failures.tenants.has_failures())
+        failures.tenants.succeeded(tenant_of(delivery));
+}
+
+void note_failure(Failures &failures, const Delivery &delivery, relay::WallTime began, relay::WallTime now)
+{
+    failures.order.failed(began, now);
+    if (delivery.row.attempts == 0)
+        failures.has_failed_in_log = !delivery.is_retry;
+    failures.tenants.failed(tenant_of(delivery));
+    if (delivery.is_retry)
+        failures.pace.failed(now);
 }
 
 std::set<std::int64_t> changed_keys(const Batch &batch, const Outcome &outcome)
@@ -76,30 +109,33 @@ std::vector<FailedDelivery> settle(const Batch &batch, Settlement &settlement)
     relay::ParkedChanges changes;
     std::vector<FailedDelivery> failed;
     const bool has_succeeded = outcome.count(Fate::acknowledged) > 0;
-    if (has_succeeded)
+    if (has_succeeded) {
         failures.policy.succeeded(now);
+        failures.parked_at_success = batch.stored + std::ssize(batch.waiting);
+    }
     failures.omissions = outcome.omissions;
     settlement.parked = std::ssize(batch.waiting);
     for (std::size_t place = 0; place < batch.deliveries.size(); ++place) {
         const Delivery &delivery = batch.deliveries[place];
         const Fate fate = outcome.fates[place];
-        if (fate == Fate::again) {
-            if (!delivery.is_retry)
+        if (fate == Fate::again || (delivery.is_ahead && fate != Fate::acknowledged)) {
+            if (delivery.is_passed_in_log())
                 progress.position.outstanding.insert(delivery.row.id);
             continue;
         }
         settlement.parked -= delivery.is_retry ? 1 : 0;
         if (fate == Fate::acknowledged) {
-            if (delivery.row.key)
-                failures.hints.delivered(*delivery.row.key);
-            if (delivery.row.attempts > 0)
-                failures.policy.retry_succeeded(now);
+            note_success(failures, delivery, now);
+            if (delivery.is_ahead) {
+                progress.position.ahead = delivery.row.id;
+                progress.highest = std::max(progress.highest, delivery.row.id);
+            }
             delivery.is_retry ? changes.remove(delivery.row.id)
                               : tally.add(delivery.row.id, delivery.event->event_type);
         } else {
             relay::ParkedRow row = after_failure(delivery, fate, batch, failures.policy, now);
             row.error = fate == Fate::failed ? outcome.error : omissions_error();
-            failures.order.failed(batch.read_at, now);
+            note_failure(failures, delivery, batch.read_at, now);
             delivery.is_retry ? changes.change(row) : changes.add(row);
             settlement.parked += !row.dead || row.blocking ? 1 : 0;
             failed.push_back({&delivery, std::move(row)});

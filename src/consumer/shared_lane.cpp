@@ -90,16 +90,14 @@ SharedLane shared_lane_at(int slot)
 
 Failures failures_of(const SharedLane &lane)
 {
-    Failures failures{.order = lane.state.order, .hints = lane.state.hints, .omissions = lane.state.omissions};
+    Failures failures{lane.state.history};
     stats::change_entry(lane.slot, [&](const stats::LaneStats &shown) { failures.policy = shown.routes[0].policy; });
     return failures;
 }
 
 void share_failures(const SharedLane &lane, const Failures &failures)
 {
-    lane.state.order = failures.order;
-    lane.state.hints = failures.hints;
-    lane.state.omissions = failures.omissions;
+    lane.state.history = static_cast<const FailureHistory &>(failures);
     stats::change_entry(lane.slot, [&](stats::LaneStats &shown) { shown.routes[0].policy = failures.policy; });
 }
 

@@ -3,11 +3,14 @@
 // its tables. C++ regime.
 #pragma once
 
+#include "base/retry_pace.hpp"
 #include "base/try_order.hpp"
 #include "consumer/consumer_relay.hpp"
+#include "consumer/failing_tenants.hpp"
 #include "consumer/suspects.hpp"
 #include "pg/advisory_lock.hpp"
 #include "pg/guard.hpp"
+#include "relay/store/log_probes.hpp"
 #include "worker/registry.hpp"
 
 #include <array>
@@ -22,6 +25,7 @@ struct ParkedSummary {
     std::int64_t rows = 0;                      // that are parked or blocking; it may be too high
     Clock::time_point found_full_at{};          // when a count last reached max_parked
     Clock::time_point none_due_until{};
+    relay::LogProbes probes{};
 };
 
 // How often the client has left out the event that leads its batches. See outcome.hpp.
@@ -33,18 +37,23 @@ struct Omissions {
     int times = 0;
 };
 
-// What a lane knows of its failures. A transaction changes a copy, which becomes the lane's at the commit.
-struct Failures {
-    FailurePolicy policy; // kept with the lane's statistics
+struct FailureHistory {
     TryOrder order;
     ProbeHints hints;
     Omissions omissions;
+    RetryPace pace;
+    FailingTenants tenants;
+    std::int64_t parked_at_success = 0;
+    bool has_failed_in_log = false; // the last untried event that failed was not parked
+};
+
+// What a lane knows of its failures. A transaction changes a copy, which becomes the lane's at the commit.
+struct Failures : FailureHistory {
+    FailurePolicy policy; // kept with the lane's statistics
 };
 
 struct LaneState {
-    TryOrder order;
-    ProbeHints hints;
-    Omissions omissions;
+    FailureHistory history;
     ParkedSummary parked;
     Suspects suspects;
     bool has_order_error = false; // see one_per_key.hpp

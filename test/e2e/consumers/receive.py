@@ -122,14 +122,14 @@ def test_a_probe_ends_a_wait_and_uses_no_attempt_and_retry_now_ends_a_backoff(pg
     assert len(one.receive(wait="0")) == 30
 
 
-def test_probes_park_at_most_half_of_max_parked_and_keep_each_key_in_order(pg, connect):
+def test_probes_park_at_most_max_parked_and_keep_each_key_in_order(pg, connect):
     create_relay(pg, max_parked=100)
     handlers.emit(pg, 200, 2)
     one = connect()
     for _ in range(30):
         one.receive()
         one.fail()
-    assert 0 < pg.value("SELECT count(*) FROM outbox.parked WHERE attempts = 0") < 50
+    assert pg.value("SELECT count(*) FROM outbox.parked") == 100
     assert by_key(one.take(400)) == {str(key): [1, 2] for key in range(1, 201)}
     assert_counted_once(pg)
 
