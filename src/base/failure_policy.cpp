@@ -46,7 +46,47 @@ std::chrono::seconds retry_delay(int failed_attempts)
     return std::min(std::chrono::seconds(1 << doublings), longest_retry_delay);
 }
 
+// Decides as the table in docs/reference/retries.md does.
 Fault FailurePolicy::failed(const Failure &failure, Time now)
+{
+    note_try(failure, now);
+    if (failure.is_own_fault)
+        return Fault::event;
+    note_key(failure);
+
+    // A success expires as evidence against several keys, or one lucky call would let them all die. That does not apply
+    // to a full inbox, in which nothing could succeed until these events are dead.
+    const bool has_evidence = now - succeeded_at_ < success_lifetime || failure.is_inbox_full;
+    const bool is_spared = mostly_fails() && !failure.keeps_schedule;
+
+    // Others have kept succeeding since this event began to fail. A bad tenant keeps adding new failures between their
+    // successes, which must not shield its old events.
+    const bool is_long_passed =
+        failure.first_failed_at != Time{} && succeeded_at_ - failure.first_failed_at > success_lifetime;
+    if (is_long_passed && has_new_failure_ && has_evidence && !is_spared && !is_backing_off_)
+        return Fault::event;
+
+    // Another event has succeeded since each of the failing ones began to fail.
+    const bool is_passed =
+        (!has_new_failure_ && (keys_ == 1 || has_evidence)) || (is_long_passed && failure.is_inbox_full);
+    if (is_passed && (keys_ == 1 || !is_spared)) {
+        if (is_outage())
+            forget_failures();
+        return Fault::event;
+    }
+
+    // Only one key has failed, and nothing has succeeded since.
+    if (failing_since_ == Time{})
+        failing_since_ = now;
+    if (keys_ == 1 && !is_outage())
+        return Fault::unknown;
+
+    // Several have. Spared events count toward the backoff too, or their extra tries would flood the destination.
+    note_outage(now);
+    return is_passed ? Fault::event : Fault::destination;
+}
+
+void FailurePolicy::note_try(const Failure &failure, Time now)
 {
     for (Time *time : {&succeeded_at_, &failing_since_, &outage_since_, &unhindered_since_, &first_try_failed_at_,
                        &retry_failed_at_, &retry_succeeded_at_})
@@ -59,10 +99,12 @@ Fault FailurePolicy::failed(const Failure &failure, Time now)
         failed_retries_ += failed_retries_ < most_unlucky_retries ? 1 : 0;
         note_failing_key(failure.key);
     }
-    if (failure.is_own_fault)
-        return Fault::event;
+}
 
-    // A key counts even if its event has been blamed: an outage often begins with some calls still succeeding.
+// A key counts even if its event is then blamed: an outage often begins with some calls still succeeding.
+void FailurePolicy::note_key(const Failure &failure)
+{
+    const bool is_first_try = failure.first_failed_at == Time{};
     const bool is_other_key = std::exchange(lacks_last_key_, false)
                                   ? is_first_try || failure.first_failed_at > failing_since_
                                   : failure.key != last_key_;
@@ -70,33 +112,14 @@ Fault FailurePolicy::failed(const Failure &failure, Time now)
         ++keys_;
     last_key_ = failure.key;
     has_new_failure_ |= is_first_try || failure.first_failed_at >= succeeded_at_;
-    // A success expires as evidence against several keys, or one lucky call would let them all die. That does not apply
-    // to a full lane, in which nothing could succeed until these events are dead.
-    const bool has_evidence = now - succeeded_at_ < success_lifetime || failure.is_lane_full;
-    const bool is_excused = mostly_fails() && !failure.is_lane_full && !failure.keeps_schedule;
-    // A bad tenant keeps adding new failures between the others' successes. Those must not shield its old events, or
-    // they would never die.
-    const bool is_known_bad = !is_first_try && succeeded_at_ - failure.first_failed_at > success_lifetime;
-    if (has_new_failure_ && is_known_bad && has_evidence && !is_excused && !is_backing_off_)
-        return Fault::event;
-    const bool is_passed =
-        (!has_new_failure_ && (keys_ == 1 || has_evidence)) || (is_known_bad && failure.is_lane_full);
-    // Excused events get extra tries. They count toward a backoff, or thousands of them would flood the destination.
-    if (is_passed && (keys_ == 1 || !is_excused)) {
-        if (is_outage())
-            forget_failures();
-        return Fault::event;
-    }
-    if (failing_since_ == Time{})
-        failing_since_ = now;
-    if (keys_ == 1 && !is_outage())
-        return Fault::unknown;
+}
 
-    // A few bad events in a row are common, and must not slow a busy route down.
+// A few bad events in a row are common, and must not slow a busy route down.
+void FailurePolicy::note_outage(Time now)
+{
     begin_outage(now);
     is_backing_off_ =
         is_backing_off_ || ++failures_ >= failures_before_backoff || now - unhindered_since_ >= time_before_backoff;
-    return is_passed ? Fault::event : Fault::destination;
 }
 
 // One bad event on a busy key causes arrears too. The spread tells that from several keys that keep failing: it rises
@@ -118,7 +141,7 @@ bool FailurePolicy::grants_extra_try(const Failure &failure, Time now) const
 {
     const bool may_be_unlucky = has_recovered_lately(now) && failed_retries_ < most_unlucky_retries &&
                                 now - failure.first_failed_at < longest_bad_luck;
-    return (mostly_fails() || may_be_unlucky) && !failure.is_lane_full && !failure.keeps_schedule;
+    return (mostly_fails() || may_be_unlucky) && !failure.keeps_schedule;
 }
 
 void Arrears::count(std::int64_t now_waiting, std::int64_t delivered, Time now)

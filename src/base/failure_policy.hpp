@@ -37,8 +37,8 @@ std::chrono::seconds retry_delay(int failed_attempts);
 
 enum class Fault : std::uint8_t { event, unknown, destination };
 
-// Spared events would fill a lane or backlog, which then holds up the healthy ones too. So they use attempts again
-// while there is room for those that arrive until they are dead.
+// Spared events would fill an inbox, which then holds up the healthy ones too. So they use attempts again while there
+// is room for those that arrive until they are dead.
 inline bool is_crowded(std::integral auto waiting, std::integral auto limit)
 {
     return std::cmp_greater_equal(2 * waiting, limit);
@@ -71,9 +71,9 @@ class FailurePolicy {
     struct Failure {
         std::uint64_t key = 0;       // an event without an ordering key uses its ID
         Time first_failed_at{};      // of this event; Time{} if this is its first failure
-        bool is_lane_full = false;   // so it reads no new events
+        bool is_inbox_full = false;  // so it takes no new events. It implies keeps_schedule
         bool is_own_fault = false;   // the caller knows that the event is at fault, so this only ends a turn
-        bool keeps_schedule = false; // no extra tries: the user has chosen the retries, or is_crowded() holds
+        bool keeps_schedule = false; // no extra tries: a webhook has its own schedule, or an inbox is_crowded()
     };
 
     static constexpr int failures_before_backoff = 20;
@@ -134,6 +134,9 @@ class FailurePolicy {
     static constexpr int least_spread = 3; // see note_failing_key()
 
     static auto members(auto &policy);
+    void note_try(const Failure &failure, Time now);
+    void note_key(const Failure &failure);
+    void note_outage(Time now);
     void note_failing_key(std::uint64_t key);
 
     Time succeeded_at_{};

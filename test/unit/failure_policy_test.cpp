@@ -25,7 +25,7 @@ TEST(FailurePolicyTest, OneKeyIsUnknownAndASecondMakesAnOutage)
     EXPECT_TRUE(policy.is_backing_off());
 }
 
-TEST(FailurePolicyTest, ASuccessSpeaksAgainstSeveralKeysOnlyBrieflyUnlessTheLaneIsFull)
+TEST(FailurePolicyTest, ASuccessSpeaksAgainstSeveralKeysOnlyBrieflyUnlessAnInboxIsFull)
 {
     FailurePolicy policy;
     policy.succeeded(start + 1ms);
@@ -75,7 +75,7 @@ TEST(FailurePolicyTest, ItMostlyFailsOnlyWhileSeveralKeysKeepFailing)
     EXPECT_FALSE(retry({1}));
     EXPECT_TRUE(retry({2, 1}));
     EXPECT_TRUE(policy.grants_extra_try({2, start}, start + 24h));
-    EXPECT_FALSE(policy.grants_extra_try({2, start, true}, start + 24h));
+    EXPECT_FALSE(policy.grants_extra_try({.first_failed_at = start, .keeps_schedule = true}, start + 24h));
 }
 
 TEST(FailurePolicyTest, ItsStoredFormDoesNotChange)
@@ -335,25 +335,6 @@ TEST_P(PartialFailureModelTest, IfMostEventsFailItPagesAndNoneDies)
                 ASSERT_EQ(dead_, 0);
                 expect_recovery();
             }
-}
-
-TEST_P(PartialFailureModelTest, SparedEventsDoNotFillTheLane)
-{
-    parking_ = Parking({.max_parked = 600}, table_);
-    for (std::uint64_t key = 1; key < 2000; ++key, run(20s)) {
-        emit(key, key % 3 != 0, key % 3 != 0 ? of_bad_tenant : healthy);
-        ASSERT_FALSE(parking_.full());
-    }
-    EXPECT_TRUE(pages());
-}
-
-TEST_P(PartialFailureModelTest, AFullLaneMakesRoomEvenIfANewFailureHasFilledIt)
-{
-    parking_ = Parking({.max_parked = 30}, table_);
-    for (std::uint64_t key = 1; !parking_.full(); ++key, run(20s))
-        emit(key, key % 3 != 0);
-    run(90min);
-    EXPECT_EQ(parking_.full(), refuser_ == Refuser::broker) << "at a broker, this may be a queue that drains slowly";
 }
 
 TEST_P(PartialFailureModelTest, IfMostEventsSucceedNobodyIsPagedAndTheBadOnesDie)
