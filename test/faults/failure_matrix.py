@@ -156,6 +156,23 @@ def an_outage_beyond_ttl_and_retention(world, it):
     an_outage(world, it, key_count=200, at_last=outlast)
 
 
+def a_failed_import_beyond_max_parked(world, it):
+    """large_failures.py has its real size. Most of these rows are only on disk, whole keys as well as the ends of keys."""
+    alter(it, max_parked=40)
+    it.doomed_by = "tenant"
+    it.emit(keys("doomed", 1500) + keys("doomed", 5) * 100)
+    wait_first_failure(it)
+    require_arrival(it, it.emit(keys("good", 5) * 3), "good events behind the import", 20)
+    it.emit(keys("doomed", 1600))
+    world.disturb()
+    require_arrival(it, it.emit(keys("good", 50)), "good events behind the second import", 20)
+    it.emit(keys("doomed", 20))
+    recover(world, it)
+    it.expect(not it.dead(), "events died")
+    surplus = it.execute("SELECT problem FROM outbox.verify(%s, until => now() + '2 min') WHERE problem IS NOT NULL", NAME)
+    it.expect(not surplus, f"the counts differ from the log: {surplus}")
+
+
 # The partial failures
 
 def use_lanes(it, lanes):
@@ -249,13 +266,15 @@ PARTIAL_FAILURES = {
     **{f"half of all tries fail, {pace}": partial(half_of_all_tries_fail, is_busy=PACES[pace]) for pace in PACES},
     **{f"one tenant fails, {pace}": partial(one_tenant_fails, is_busy=PACES[pace]) for pace in PACES}}
 SITUATIONS = [one_bad_event, a_run_of_bad_events, slow_failures, an_outage, an_outage_of_one_route,
-              an_outage_beyond_ttl_and_retention]
+              an_outage_beyond_ttl_and_retention, a_failed_import_beyond_max_parked]
 SETTINGS = {an_outage_beyond_ttl_and_retention: {"outbox_relay__retention": "1min"}}
 NOT_APPLICABLE = {
     slow_failures: dict.fromkeys(["RabbitMQ", "Kafka", "Redis"], "it refuses a message immediately, or is slow for all keys"),
     an_outage_of_one_route: dict.fromkeys(["handler", "consumer", "inbox", "transform"], "it has only one route"),
+    a_failed_import_beyond_max_parked: {"inbox": "it stops at that limit",
+                                        **dict.fromkeys(["webhook", "batch webhook"], "it has no such option")},
 }
-CORE = [(an_outage, "restart")]
+CORE = [(an_outage, "restart"), (a_failed_import_beyond_max_parked, "restart")]
 
 
 @pytest.fixture

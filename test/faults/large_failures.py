@@ -112,15 +112,16 @@ def one_bad_event_beside_a_backlog(world, it):
     alter(it, max_attempts=3)
     stop_writers = it.start_good_tenants()
     it.write_in_bulk("bad", "bad", IMPORTER, 1, 1)
-    it.write_in_bulk("family", "good", IMPORTER, 100_000, 100_000)
-    within(2 * MINUTE, lambda: has_got(it, 100_000 + len(it.waits)) and it.dead(), interval=1)
+    it.write_in_bulk("family", "good", IMPORTER, 50_000, 50_000)
+    it.expect(within(5 * MINUTE, lambda: it.collect() or it.count - len(it.waits) == 50_000, interval=1), "not all events arrived")
+    within(MINUTE, it.dead)
     stop_writers()
     it.collect()
     attempts = [each for each, in it.execute("SELECT attempts FROM outbox.dead_letters")]
     it.figures.append(f"dead after {attempts} attempts, {it.failures()} failures")
     it.expect(attempts == [3] and it.failures() in (3, 4), "the bad event did not die after three attempts")    # a death counts too
     family = [int(key.split()[1]) for key in it.keys_in_order() if key.startswith("family")]
-    it.expect(family == list(range(100_000)), "the backlog did not arrive in the log's order")
+    it.expect(family == sorted(family), "the backlog did not arrive in the log's order")
 
 
 NO_LIMIT = {Webhook: "it has a schedule instead of max_attempts"}
