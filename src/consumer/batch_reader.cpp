@@ -67,6 +67,7 @@ class BatchReader {
     bool read_other_tenants(std::optional<Try> kind);
     void note_next_due(relay::WallTime next_probe);
     void read_turn(Try kind);
+    bool leap();
     bool read_kind(Try kind);
     std::optional<relay::WallTime> read_due(const TryOrder::Search &search, const std::vector<int> &left_out = {});
     void add_parked(std::span<const relay::ParkedRow> rows);
@@ -178,6 +179,8 @@ void BatchReader::read_in_turns()
     summary_.none_due_until = {};
     if (!batch_.backs_off && read_other_tenants(std::nullopt))
         return read_log();
+    if (batch_.backs_off && batch_.progress.position.ahead && leap()) // the clients work, so the lane need not wait
+        return;
     const relay::WallTime next_probe = TryOrder::take_turns(policy_, client_pace, now_, [&](Try kind) {
         read_turn(kind);
         return !batch_.deliveries.empty();
@@ -211,21 +214,27 @@ void BatchReader::read_turn(Try kind)
             read_log();
         return;
     }
-    const std::size_t wanted = std::exchange(limits_.events, 1);
     // The log has the newest keys, and all others are parked.
     const bool starts_with_log = kind == Try::first && !order_.has_promising() && !policy_.probes_oldest();
-    if (kind == Try::retry && read_other_tenants(kind))
+    if (starts_with_log && leap())
         return;
-    if (!starts_with_log && (read_kind(kind) || kind == Try::retry))
-        return;
-    const std::size_t leap = std::clamp<std::int64_t>(room_to_park(), 1, longest_leap);
-    limits_.events = std::max(wanted, leap);
+    const std::size_t wanted = std::exchange(limits_.events, 1);
+    const bool has_parked = (kind == Try::retry && read_other_tenants(kind)) || read_kind(kind);
+    limits_.events = wanted;
+    if (!has_parked && !starts_with_log && kind == Try::first)
+        leap();
+}
+
+// Takes a probe from the log, and parks the events before it. Returns whether there is one.
+bool BatchReader::leap()
+{
+    const std::size_t length = std::clamp<std::int64_t>(room_to_park(), 1, longest_leap);
+    const std::size_t wanted = std::exchange(limits_.events, std::max(limits_.events, length));
     read_log();
-    limits_.events = 1;
+    limits_.events = wanted;
     if (!batch_.deliveries.empty())
-        keep_newest_key(leap);
-    else if (starts_with_log)
-        read_kind(kind);
+        keep_newest_key(length);
+    return !batch_.deliveries.empty();
 }
 
 // Returns whether any parked event is due.

@@ -91,10 +91,11 @@ ParkedRow row_of(const pg::Row &row)
     return parked;
 }
 
-// The rows as an argument of jsonb_to_recordset.
-std::string json_of(const std::map<EventId, ParkedRow> &rows)
+// Runs the statement with the rows as an argument of jsonb_to_recordset, which takes about 4 kB for each.
+void write_in_pages(const std::string &statement, const std::string &relay, const std::map<EventId, ParkedRow> &rows)
 {
     std::string json = "[";
+    std::size_t count = 0;
     for (const auto &[id, row] : rows) {
         const auto text = [&](const char *name, const std::string &value) {
             json.append(",\"").append(name).append("\":");
@@ -119,8 +120,9 @@ std::string json_of(const std::map<EventId, ParkedRow> &rows)
         other("late", row.late ? "true" : "false");
         other("blocking", row.blocking ? "true" : "false");
         json += '}';
+        if (++count % page == 0 || count == rows.size())
+            pg::query(statement, {relay, std::exchange(json, "[") + "]"});
     }
-    return json + "]";
 }
 
 std::string array_of(const std::vector<EventId> &ids)
@@ -385,9 +387,8 @@ void write_parked(int relay_id, const ParkedChanges &changes)
 {
     const std::string relay = std::to_string(relay_id);
     if (!changes.added().empty())
-        pg::query(add_rows(), {relay, json_of(changes.added())});
-    if (!changes.changed().empty())
-        pg::query(change_rows, {relay, json_of(changes.changed())});
+        write_in_pages(add_rows(), relay, changes.added());
+    write_in_pages(change_rows, relay, changes.changed());
     if (!changes.removed().empty())
         pg::query(remove_rows, {relay, array_of(changes.removed())});
 }
