@@ -21,6 +21,8 @@ CREATE TEMP SEQUENCE counted MINVALUE 0;
 CREATE FUNCTION pg_temp.received() RETURNS bigint LANGUAGE sql AS $$
     SELECT -last_value + setval('counted', published) FROM counted, outbox.stats() WHERE relay = 'c'
 $$;
+-- A retry would be due in a second, which a slow server takes to reach the next statement.
+\set put_off 'UPDATE outbox.parked SET next_attempt_at = next_attempt_at + interval ''1 hour'';'
 \set count 'ROLLBACK; SELECT pg_temp.received();'
 
 -- A statement that shows its events in order gets the whole batch, even if it stops early.
@@ -46,7 +48,7 @@ BEGIN; SELECT ARRAY(SELECT entity_id FROM :events OFFSET 1); :count
 BEGIN; SELECT payload FROM :events ORDER BY id DESC; SELECT pg_temp.ack('{4, 2, 1}'); SELECT pg_temp.next(); ROLLBACK;
 
 -- What a LIMIT has cut off comes again. A failure needs no message.
-BEGIN; SELECT FROM :events LIMIT 2; SELECT pg_temp.ack('{1}', 2); SELECT pg_temp.next(); TABLE failures; ROLLBACK;
+BEGIN; SELECT FROM :events LIMIT 2; SELECT pg_temp.ack('{1}', 2); :put_off SELECT pg_temp.next(); TABLE failures; ROLLBACK;
 
 -- A join with no rows does not call receive().
 BEGIN; SELECT FROM :events JOIN thing ON false; SELECT pg_temp.ack('{}'); COMMIT;
@@ -73,7 +75,7 @@ ROLLBACK;
 BEGIN; SELECT pg_temp.next(); SELECT pg_temp.ack('{1, 2, 4}'); ROLLBACK;
 
 -- A failure acknowledges only the named events.
-BEGIN; SELECT FROM :events; SELECT pg_temp.ack('{4}', 2, 'broke'); SELECT pg_temp.next(); TABLE failures; ROLLBACK;
+BEGIN; SELECT FROM :events; SELECT pg_temp.ack('{4}', 2, 'broke'); :put_off SELECT pg_temp.next(); TABLE failures; ROLLBACK;
 
 -- Neither postponing nor a rollback counts as leaving an event out.
 BEGIN; SELECT pg_temp.next(), pg_temp.ack('{}', error => 'busy') FROM generate_series(1, 4); COMMIT;
@@ -85,6 +87,7 @@ SELECT pg_temp.next(), pg_temp.ack('{}');
 SELECT pg_temp.next(), pg_temp.ack('{2}');
 SELECT pg_temp.next(), pg_temp.ack('{}');
 TABLE failures;
+SELECT FROM outbox.skip_event('relay', 'c', pg_temp.id(1)::text);
 
 -- If the query hides them all, they fail together, except for one that has come meanwhile.
 \set hide_all 'SELECT outbox.ack_events(''c'', array_agg(event_id)) FROM ' :events ' WHERE entity_id = ''z'';'

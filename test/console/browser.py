@@ -4,6 +4,7 @@ import json
 
 from harness import handlers
 from harness.browser import MARKUP
+from harness.dead_letters import wait_dead
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
@@ -47,9 +48,9 @@ def test_an_operator_finds_a_dead_delivery_resends_it_and_sees_it_delivered(pg, 
 def test_lists_are_paged_and_discarding_asks_first(pg, visitor, password):
     name = "a/b?c=<i>&d"
     pg.execute(handlers.SCHEMA + "INSERT INTO app.trap SELECT i, 'SELECT 1 / 0' FROM generate_series(1, 60) AS i")
-    pg.execute("SELECT outbox.create_relay(%s, %s)", (name, json.dumps(handlers.HANDLER | {"max_attempts": 1})))
+    pg.execute("SELECT outbox.create_relay(%s, %s)", (name, json.dumps(handlers.HANDLER)))
     handlers.emit(pg, 60)
-    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 60)
+    wait_dead(pg, "relay", name, 60, handlers.SUCCEED)
 
     visitor.log_in("oncall", password, "/destinations")
     visitor.click("60")
@@ -69,7 +70,7 @@ def test_lists_are_paged_and_discarding_asks_first(pg, visitor, password):
     visitor.click("Discard all…")
     assert visitor.text("h1") == "Discard all dead letters (59)?"
     handlers.emit(pg, 1)        # dies while the question is open
-    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 60)
+    wait_dead(pg, "relay", name, 60)
     visitor.click("Discard")
     assert visitor.text("[role=status]") == "Discarded 59 dead letters." and len(visitor.find("td code")) == 1
 

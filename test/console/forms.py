@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from harness import handlers
+from harness.dead_letters import wait_dead
 from harness.receiver import create_webhook, lose_events, wait_webhook
 from harness.waiting import wait_until
 from outbox_relay.console import Settings, create_app, sessions
@@ -68,10 +69,11 @@ def loss(pg, receiver):
 
 def discarded(pg, _):
     if not pg.value("SELECT count(*) FROM outbox.relay WHERE name = 'r'"):
-        pg.execute(handlers.SCHEMA + "INSERT INTO app.trap SELECT i, 'SELECT 1 / 0' FROM generate_series(1, 2) AS i")
-        pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps(handlers.HANDLER | {"max_attempts": 1}),))
-        handlers.emit(pg, 2)
-        wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 2)
+        pg.execute(handlers.SCHEMA)
+        handlers.trap(pg, 1)
+        pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps(handlers.HANDLER),))
+        handlers.emit(pg, 1, 2)
+        wait_dead(pg, "relay", "r", 2)
     pg.execute("SELECT outbox.discard_dead('relay', 'r', min(event_id)) FROM outbox.dead_letters")
 
 

@@ -4,6 +4,7 @@ import subprocess
 from contextlib import contextmanager
 
 from harness import processes, sql_edition
+from harness.dead_letters import wait_dead
 from harness.pages import examples
 from harness.receiver import create_webhook
 from harness.releases import LATEST, install_catalog, update
@@ -18,8 +19,9 @@ SCHEMA = """
     -- Its error quotes the payload.
     CREATE FUNCTION refuse(event jsonb) RETURNS int
         RETURN CASE WHEN event ->> 'event_type' NOT IN ('users.deleted', 'comments.deleted') THEN (event ->> 'payload')::int END;
-    SELECT outbox.create_relay('picky', '{"handler": "refuse", "max_attempts": 1}');
+    SELECT outbox.create_relay('picky', '{"handler": "refuse"}');
 """
+SUCCEED = "SELECT outbox.emit('accepted', '0') FROM generate_series(1, 5)"
 CUT_OFF = b"." * 245 + b"ANN@example.org"
 
 
@@ -63,14 +65,15 @@ def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, r
     list_undelivered = without_resend(deliver)
     pg.execute(SCHEMA)
     receiver.answer = lambda request: (400, {}, CUT_OFF) if request.json["entity_type"] == "users" else 200
-    create_webhook(pg, receiver, "crm", retry_schedule=[1], log_requests=True)
+    create_webhook(pg, receiver, "crm", retry_schedule=[1], log_requests=True, event_types="!accepted")
     pg.execute("""SELECT outbox.emit('other', '"bob@example.org"');
                   SELECT outbox.schedule('bye', now() + '1 day', 'bye', '"her birthday"', 'comments', '2');
                   SELECT outbox.schedule('greet', now() + '1 day', 'greet', '"Ann Lee"');
                   SELECT outbox.schedule('other', now() + '1 day', 'greet', '"Joann Leeds"');
                   INSERT INTO comments VALUES (2, 7, 'her secret'), (1, 70, 'his remark')""")
-    dead_letters(pg, 3)
+    wait_dead(pg, "relay", "picky", 3, SUCCEED)
     pg.execute("INSERT INTO users VALUES (7, 'ann@example.org'); INSERT INTO votes VALUES (1, 7)")
+    wait_dead(pg, "relay", "picky", 5, SUCCEED)
     dead_letters(pg, 6)
 
     with psql_session(pg) as run:
@@ -85,6 +88,7 @@ def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, r
 
         receiver.answer = lambda request: 400 if request.json["entity_type"] == "comments" else 200
         run(delete)
+        wait_dead(pg, "relay", "picky", 6, SUCCEED)
         deletions = dead_letters(pg, 2, "%.deleted")
         assert sorted(row[0] for row in run(list_undelivered) if row[4] == "dead") == deletions
         run(discard)    # too early
@@ -113,11 +117,11 @@ def test_an_anonymizing_update_is_kept_and_waited_for_and_a_backfill_forgets_the
                   INSERT INTO profiles VALUES (1, true);
                   SELECT outbox.track('users'), outbox.track('comments'), outbox.track('profiles');
                   CREATE FUNCTION refuse(event jsonb) RETURNS int RETURN (event ->> 'payload')::int;
-                  SELECT outbox.create_relay('picky', '{"handler": "refuse", "max_attempts": 1}')""")
+                  SELECT outbox.create_relay('picky', '{"handler": "refuse"}')""")
     for where in "email = 'ann@example.org'", "email = 'bob@example.org'":
         pg.execute("SELECT outbox.backfill('users', jsonb_build_object('relay', 'picky', 'where', %s::text))", (where,))
     pg.execute("DELETE FROM comments")
-    dead_letters(pg, 2)
+    wait_dead(pg, "relay", "picky", 2, SUCCEED)
     wait_until(lambda: pg.value("SELECT every(state = 'done') FROM outbox.jobs"))
 
     with psql_session(pg) as run:
@@ -125,6 +129,7 @@ def test_an_anonymizing_update_is_kept_and_waited_for_and_a_backfill_forgets_the
         assert run(find)[-1] == ["job", "1"]
         # Nothing in the profile's event names the person.
         run(delete.replace("DELETE FROM users", "UPDATE profiles SET shown = false; UPDATE users SET email = NULL"))
+        wait_dead(pg, "relay", "picky", 4, SUCCEED)
         needed = sorted(dead_letters(pg, 2, "%.updated") + dead_letters(pg, 1, "%.deleted"))
         assert sorted(row[0] for row in run(list_undelivered) if row[4] == "dead") == needed
         run(discard)    # too early
@@ -135,7 +140,8 @@ def test_an_anonymizing_update_is_kept_and_waited_for_and_a_backfill_forgets_the
         wait_until(lambda: not run(list_undelivered), interval=0.3)
         run(discard)
         assert run(find)[-1] == ["job", "0"]
-    wait_until(lambda: pg.value("SELECT delivered FROM outbox.destinations WHERE name = 'picky'") == 3)
+    accepted = pg.value("SELECT count(*) FROM outbox.event WHERE event_type = 'accepted'")
+    wait_until(lambda: pg.value("SELECT delivered FROM outbox.destinations WHERE name = 'picky'") == accepted + 3)
     assert pg.execute("SELECT options ->> 'where' FROM outbox.jobs ORDER BY job_id") == [(None,), ("email = 'bob@example.org'",)]
 
 

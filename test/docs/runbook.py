@@ -10,6 +10,7 @@ import pytest
 from harness import handlers, jobs, processes, replicas, senders, sources
 from harness.certificates import Authority
 from harness.consumer import read_queue
+from harness.dead_letters import wait_dead
 from harness.pages import DOCS, blocks, problem_sections, run_sql, section
 from harness.receiver import alter_webhook, create_webhook, lose_events, wait_webhook
 from harness.waiting import wait_until
@@ -217,14 +218,15 @@ def handler_unavailable(stage):
     stage.pg.execute("ALTER FUNCTION app.gone RENAME TO on_event")
 
 
-def inbox_with(trap="SELECT", then="SELECT", **options):
+def inbox_with(trap="SELECT", then="SELECT", dead=0):
     @contextmanager
     def provoke(stage):
         stage.pg.execute(handlers.SCHEMA)
         handlers.trap(stage.pg, 1, trap)
-        handlers.create_inbox(stage.pg, stage.queue, **options)
+        handlers.create_inbox(stage.pg, stage.queue)
         stage.pg.execute(then)
         handlers.emit(stage.pg, 1, 100)
+        wait_dead(stage.pg, "inbox", "in", dead)
         yield
         stage.pg.execute("DELETE FROM app.trap")
         stage.broker.declare(stage.queue)
@@ -429,7 +431,7 @@ CASES = {
     "handler unavailable": (handler_unavailable, {}),
     "inbox stalled": (inbox_with(), {"bound": False}),
     "inbox behind": (inbox_with("SELECT pg_sleep(0.3)"), {}),
-    "inbox failures": (inbox_with("SELECT 1 / 0", max_attempts=1), {}),
+    "inbox failures": (inbox_with("SELECT 1 / 0", dead=1), {}),
     "inbox paused": (inbox_with(then="SELECT outbox.pause_destination('inbox', 'in')"), {}),
     "pull stalled": (pull_with("ALTER TABLE outbox RENAME TO gone", "ALTER TABLE gone RENAME TO outbox"), {}),
     "pull incomplete": (pull_with("ALTER TABLE outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;"

@@ -6,6 +6,7 @@ import psycopg
 import pytest
 
 from harness import build, handlers, roles
+from harness.dead_letters import wait_dead
 from harness.postgres import Postgres
 from harness.receiver import Receiver, create_webhook, wait_webhook
 from harness.waiting import wait_until
@@ -58,9 +59,10 @@ def advice_on_a_relay(pg: Postgres) -> list[str]:
 
 def advice_on_a_handler(pg: Postgres) -> list[str]:
     pg.execute(handlers.SCHEMA)
-    handlers.create_relay(pg, max_attempts=1)
+    handlers.create_relay(pg)
     handlers.trap(pg, 1)
     handlers.emit(pg, 1)
+    wait_dead(pg, "relay", "audit")
     return [logged_hint(pg, "relay audit/0: event .* is dead")]
 
 

@@ -10,7 +10,7 @@ import pytest
 from kafka.admin import NewPartitions
 
 from harness import handlers, kafka_cluster
-from harness.destinations import MockKafka, RealKafka, Redis, compare_with_log, wait_relay
+from harness.destinations import MockKafka, RealKafka, Redis, assert_no_attempt_used, compare_with_log, wait_relay
 from harness.kafka_cluster import USER, KafkaCluster
 from harness.waiting import wait_until
 
@@ -123,10 +123,11 @@ def test_a_later_grant_of_transactions_needs_no_reconnect(pg, destination):
 
 @on(ON_REDIS, *ON_KAFKA)
 def test_a_timeout_keeps_the_order(pg, destination, note):
-    destination.attach(pg, confirm_timeout="2s", max_attempts=1)
+    destination.attach(pg, confirm_timeout="2s")
     with busy(pg), destination.frozen():
         wait_relay(pg, "state IN ('backing off', 'connecting')")
     note(compare_with_log(pg, destination))
+    assert_no_attempt_used(pg)
 
 
 @on(ON_REDIS, *ON_KAFKA)
@@ -263,7 +264,7 @@ def test_killed_leaders_keep_the_order(pg, workdir, library, note):
     kafka_cluster.use_librdkafka(pg, library)
     with closing(KafkaCluster(workdir / f"kafka.{pg.port}", size=3)) as cluster:
         kafka = RealKafka(cluster.start())
-        kafka.attach(pg, max_attempts=1)
+        kafka.attach(pg)
         with busy(pg):
             partition = kafka.read(kafka.route)[0].partition
             for _ in range(3):
@@ -272,4 +273,5 @@ def test_killed_leaders_keep_the_order(pg, workdir, library, note):
                 wait_relay(pg, f"confirmed > {written} + 500", 120)     # through the new leader
                 cluster.start()
         note(compare_with_log(pg, kafka))
+        assert_no_attempt_used(pg)
         pg.stop()

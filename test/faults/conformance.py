@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from harness import handlers, kafka_cluster
-from harness.destinations import Amqp, MockKafka, RealKafka, Redis, compare_with_log, wait_relay
+from harness.destinations import Amqp, MockKafka, RealKafka, Redis, assert_no_attempt_used, compare_with_log, wait_relay
 from harness.sqs import Sqs
 from harness.waiting import wait_until
 
@@ -75,18 +75,19 @@ def test_committed_events_arrive_once_and_in_order(pg, destination, judge, optio
 
 @pytest.mark.core("redis")
 def test_an_outage_loses_nothing_and_uses_no_attempts(pg, destination, judge):
-    start_draining(pg, destination, max_attempts=1)
+    start_draining(pg, destination)
     with destination.down():
         handlers.emit(pg, 100)
         wait_relay(pg, "state IN ('backing off', 'connecting')")
     assert judge() <= MAX_IN_FLIGHT
+    assert_no_attempt_used(pg)
 
 
 def test_a_silent_broker_confirms_nothing(pg, destination, judge):
     """A broker that is still working through the abandoned requests can miss the short timeout again. But a lane may
     give up a connection only after it has waited for the whole timeout, so the clock limits how often that happens."""
     timeout, started = 2, time.monotonic()
-    start_draining(pg, destination, confirm_timeout=f"{timeout}s", max_attempts=1)
+    start_draining(pg, destination, confirm_timeout=f"{timeout}s")
     with destination.frozen():
         handlers.emit(pg, 100)
         wait_relay(pg, "state IN ('backing off', 'connecting') AND backlog >= 100")
@@ -94,6 +95,7 @@ def test_a_silent_broker_confirms_nothing(pg, destination, judge):
     reconnects = pg.value("SELECT reconnects FROM outbox.stats()")
     assert reconnects <= (time.monotonic() - started) // timeout
     assert judge() <= MAX_IN_FLIGHT * reconnects
+    assert_no_attempt_used(pg)
 
 
 def test_a_rejected_route_is_parked_while_others_flow(pg, destination, judge):

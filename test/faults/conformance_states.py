@@ -6,6 +6,7 @@ conformance.py checks what a relay delivers with each protocol. The reports belo
 import pytest
 
 from harness import sources
+from harness.dead_letters import wait_dead
 from harness.receiver import lose_events
 from harness.subjects import WITH_CONSUMER, Webhook
 from harness.waiting import wait_until
@@ -50,8 +51,11 @@ def test_delivered_filtered_failing_waiting_dead_and_discarded(stage, receiver, 
     wait_until(lambda: problems(subject, "0.1 s"))
 
     subject.call("skip_event", waiting)
-    subject.give_up_early()
-    subject.call("retry_now")
+    if kind == "webhook":
+        subject.give_up_early()
+        subject.call("retry_now")
+    else:
+        wait_dead(subject.pg, kind, "a", 2)
     agree(subject, {failing: "dead", waiting: "dead"}, [1], dead=2)
     assert FAILURES[kind] in problems(subject)
 

@@ -408,18 +408,33 @@ def test_bad_events_that_good_ones_have_passed_do_not_page_on_a_quiet_route(run,
     assert_no_faults(run(situation, some_kinds("handler", "consumer", "inbox", "webhook", "transform"), broker))
 
 
-@pytest.mark.long
-def test_an_outage_pages_even_if_its_events_die_before_they_are_late(run, broker):
+def test_an_outage_kills_nothing_even_with_a_low_max_attempts(run, broker):
     def situation(world, it):
-        alter(it, max_attempts=1)
+        alter(it, max_attempts=3)
         it.set_outage(True)
+        it.emit(keys("key", 2))
+        for _ in range(8):
+            failures = it.failures()
+            advance(world, it, LATE, "key 0")
+            within(1, lambda: it.failures() > failures)
+        it.expect(it.failures() > 2 * 3, f"only {it.failures()} tries have failed")
+        it.expect(not it.dead(), f"{it.dead()} events died")
+        recover(world, it)
+
+    assert_no_faults(run(situation, some_kinds("handler", "consumer", "inbox", "transform"), broker))
+
+
+@pytest.mark.long
+def test_a_destination_pages_if_all_its_events_are_dead_immediately(run, broker):
+    def situation(world, it):
         for dead, status in (5, "degraded"), (10, "failing"):
             world.advance(LATE)
-            it.emit(keys("key", 5))
+            # Redis has no stream for a bad event, and an inbox cannot convert this text to jsonb.
+            text = "\0" if isinstance(it, Inbox) else ""
+            it.send([{"key": key, "fate": "bad", "type": "t", "tenant": "acme", "text": text} for key in keys("bad", 5)])
             wait_until(lambda: it.dead() == dead, MINUTE, "all are dead")
-            expect_health(it, f"after {dead} deaths", [status], it.outage_cause)
-        it.set_outage(False)
-        require_arrival(it, it.emit(["good"]), "events after the outage")
-        expect_health(it, "after the outage", ["degraded"])
+            expect_health(it, f"after {dead} deaths", [status])
+        require_arrival(it, it.emit(["good"]), "good events")
+        expect_health(it, "after a delivery", ["degraded"])
 
-    assert_no_faults(run(situation, some_kinds("handler", "consumer", "inbox"), broker))
+    assert_no_faults(run(situation, some_kinds("Redis", "inbox"), broker))

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness import build, handlers, processes, senders
-from harness.destinations import MockKafka, Redis, compare_with_log, wait_relay
+from harness.destinations import MockKafka, Redis, assert_no_attempt_used, compare_with_log, wait_relay
 from harness.receiver import Receiver, create_webhook, first_arrivals, in_order, wait_webhook
 from harness.sqs import Sqs
 from harness.waiting import wait_until
@@ -25,10 +25,12 @@ class Broker:
     def __init__(self, pg, destination):
         self.pg, self.destination = pg, destination
         self.per_round = 1 if isinstance(destination, Sqs) else 10      # moto gets slower with each message
-        destination.attach(pg, max_in_flight=MAX_IN_FLIGHT, max_attempts=1)      # a used attempt would be a dead letter
+        destination.attach(pg, max_in_flight=MAX_IN_FLIGHT)
 
     def duplicates(self, _):
-        return compare_with_log(self.pg, self.destination).duplicates
+        result = compare_with_log(self.pg, self.destination)
+        assert_no_attempt_used(self.pg)
+        return result.duplicates
 
     def close(self):
         self.pg.stop()

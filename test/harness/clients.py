@@ -6,6 +6,7 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 
 from harness import handlers
+from harness.dead_letters import leave_one_attempt
 from harness.waiting import wait_until
 
 RECEIVE = "SELECT entity_id, (payload ->> 'n')::int, event_id FROM outbox.receive('c', %s, %s)"
@@ -58,6 +59,17 @@ class Client:
     def fail(self, place=0, error="it broke"):
         """Acknowledges the events before that one."""
         self.ack_events(range(place), place, error)
+
+    def fail_until_dead(self, pg):
+        """Fails the next event, while no other one fails. Returns its ID."""
+        self.receive()
+        event_id = self.rows[0][2]
+        self.fail()
+        leave_one_attempt(pg, "relay", "c")
+        self.receive()
+        self.fail()
+        assert pg.value("SELECT state FROM outbox.parked WHERE event_id = %s", (event_id,)) == "dead"
+        return event_id
 
     def take(self, count):
         """Acknowledges batches until it has so many events."""

@@ -271,6 +271,10 @@ def compare_with_log(pg, destination, *other_routes):
     return result
 
 
+def assert_no_attempt_used(pg):
+    assert pg.value("SELECT sum(refused) FROM outbox.stats() WHERE relay = 'r'") == 0
+
+
 def wait_relay(pg, condition, timeout=60):
     wait_until(lambda: pg.value(f"SELECT bool_and({condition}) FROM outbox.stats() WHERE relay = 'r'"), timeout,
                f"the relay has {condition}")

@@ -28,6 +28,7 @@ SCHEMA = """
     RESET ROLE;
 """
 HANDLER = {"handler": "app.on_event", "role": "app"}
+SUCCEED = "SELECT outbox.emit('accepted', '{}') FROM generate_series(1, 50)"     # these have no key, and so no trap
 
 
 def create_relay(pg, **options):

@@ -9,7 +9,7 @@ from kafka.admin import ConfigResource, ConfigResourceType
 from kafka.partitioner import murmur2
 
 from harness import handlers, kafka_cluster
-from harness.destinations import RealKafka, compare_with_log, wait_relay
+from harness.destinations import RealKafka, assert_no_attempt_used, compare_with_log, wait_relay
 from harness.kafka_cluster import MAX_REQUEST, SCRAM_PASSWORD, SCRAM_USER, KafkaCluster
 from harness.waiting import wait_until
 
@@ -169,7 +169,7 @@ def test_200_new_topics_on_three_brokers_lose_nothing(pg, three_brokers, note):
 @pytest.mark.long
 def test_20_killed_leaders_lose_and_reorder_nothing(pg, three_brokers, note):
     cluster, topic = three_brokers.cluster, three_brokers.route
-    three_brokers.attach(pg, max_attempts=1)
+    three_brokers.attach(pg)
     with writing(pg, lambda: ""):
         for turn in range(20):
             leader = cluster.wait_in_sync(topic)[turn % 4]["leader"]
@@ -179,3 +179,4 @@ def test_20_killed_leaders_lose_and_reorder_nothing(pg, three_brokers, note):
             cluster.start()
             cluster.wait_in_sync(topic)
     note(compare_with_log(pg, three_brokers))
+    assert_no_attempt_used(pg)

@@ -8,6 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families as classic
 
 from harness import handlers, processes, roles, sql_edition
 from harness.dashboard import panels
+from harness.dead_letters import wait_dead
 from harness.prometheus import FILES, PrometheusAtSource, PrometheusWithSqlExporter
 from harness.receiver import create_webhook
 from harness.waiting import wait_until
@@ -90,8 +91,9 @@ def test_alerts_fire_and_clear_again(stage, prometheus, receiver, note):
     stage.pg.execute("""SELECT outbox.track('t', '{"on_failure": "record", "enrich": {"q": "SELECT 1 / n FROM divisor"}}')""")
     stage.pg.execute("INSERT INTO t VALUES (1)")
     stage.broker.declare("full", binding="refused", **{"x-max-length": 0, "x-overflow": "reject-publish"})
-    stage.pg.set(outbox_relay__retention="2s", outbox_relay__max_attempts=1)
+    stage.pg.set(outbox_relay__retention="2s")
     stage.pg.execute("SELECT outbox.emit('refused', '{}')")
+    wait_dead(stage.pg, "relay", "default")
     wait_firing(("OutboxDegraded", "archive fails"), ("OutboxDegraded", "capture failures"), ("OutboxDegraded", "dead events"))
     stage.pg.execute("SELECT outbox.archive_to(NULL)")
     stage.pg.execute("UPDATE divisor SET n = 1")

@@ -21,7 +21,7 @@ SCHEMA = """
     CREATE TABLE activity (event_id uuid, event_type text CHECK (event_type <> 'bad') REFERENCES known INITIALLY DEFERRED);
     GRANT ALL ON activity TO {role};
     GRANT USAGE ON SCHEMA outbox TO {role};
-    SELECT outbox.create_relay('search', '{{"consumer": "{role}", "max_attempts": 1}}')"""
+    SELECT outbox.create_relay('search', '{{"consumer": "{role}"}}')"""
 DJANGO_HANDLER = """
 from django.db import connection, transaction
 
@@ -88,14 +88,22 @@ def running(args, **options):
             process.kill()
 
 
+def failed_events(pg, dbname="postgres"):
+    """Waits until each event was tried. Returns the type and error of those that have failed."""
+    wait_until(lambda: pg.value("SELECT backlog = 0 FROM outbox.stats() WHERE relay = 'search'", dbname=dbname)
+               and not pg.execute("SELECT 1 FROM outbox.parked WHERE attempts = 0", dbname=dbname), 60)
+    return sorted(pg.execute("SELECT event_type, last_error FROM outbox.parked WHERE state = 'parked'", dbname=dbname))
+
+
 def check_batch(pg, dbname="postgres"):
     """Emits good events around the failing ones, and waits until each has had its effect, once."""
     failing = ["bad", "unknown", "rollback"]
     pg.execute("SELECT outbox.emit(type, '{}') FROM unnest(%s::text[]) AS type", (["good", "good", *failing, "good"],), dbname)
-    wait_until(lambda: pg.value("SELECT backlog = 0 FROM outbox.stats() WHERE relay = 'search'", dbname=dbname), 60)
+    assert [event_type for event_type, _ in failed_events(pg, dbname)] == sorted(failing)
     assert (pg.execute("SELECT event_id FROM activity ORDER BY 1", dbname=dbname)
             == pg.execute("SELECT event_id FROM outbox.event WHERE event_type = 'good' ORDER BY 1", dbname=dbname))
-    assert {row[0] for row in pg.execute("SELECT event_type FROM outbox.dead_letters", dbname=dbname)} == set(failing)
+    pg.execute("SELECT outbox.skip_event('relay', 'search', event_id::text) FROM outbox.parked WHERE state = 'parked'",
+               dbname=dbname)
 
 
 def check_reconnecting(pg, dbname="postgres"):
@@ -129,7 +137,7 @@ def script(pg, python, install, wheel):
 def test_the_loop_raises_an_error_that_reconnecting_cannot_cure(pg, script, code, message):
     pg.execute("SELECT outbox.emit('good', '{}')")
     assert message in subprocess.run(**script(code), capture_output=True, text=True, timeout=60, check=False).stderr
-    assert pg.execute("SELECT backlog, dead FROM outbox.stats()") == [(1, 0)]
+    assert pg.execute("SELECT backlog, refused FROM outbox.stats()") == [(1, 0)]
 
 
 @pytest.mark.core
@@ -138,11 +146,10 @@ def test_only_a_handler_that_returns_acknowledges_its_event(pg, script):
     pg.execute("INSERT INTO known SELECT unnest(%s::text[]) ON CONFLICT DO NOTHING", (types,))
     pg.execute("SELECT outbox.emit(type, '{}') FROM unnest(%s::text[]) AS type", (types,))
     with running(**script(UNUSUAL_FAILURES)):
-        wait_until(lambda: pg.value("SELECT backlog = 0 FROM outbox.stats()"), 20)
+        failed = failed_events(pg)
     assert pg.execute("SELECT event_type FROM activity") == [("good",)] * 3
-    dead = pg.execute("SELECT event_type, error FROM outbox.dead_letters")
-    assert sorted(event_type for event_type, _ in dead) == ["exit", "falsy", "rollback", "rollback", "swallowed"]
-    assert "SystemExit: Zoë" in dict(dead)["exit"] and "Rollback" in dict(dead)["rollback"]
+    assert [event_type for event_type, _ in failed] == ["exit", "falsy", "rollback", "rollback", "swallowed"]
+    assert "SystemExit: Zoë" in dict(failed)["exit"] and "Rollback" in dict(failed)["rollback"]
 
 
 def emit_slow(pg, count, seconds):
@@ -190,7 +197,7 @@ def test_not_now_keeps_the_finished_work_and_uses_no_attempt(pg, calls, capfd):
     first, postponed, *rest = event_ids(pg)
     with calls.process():
         wait_handled(pg, 3)
-        assert calls() == [first, postponed, postponed, postponed, *rest]
+        assert calls()[:6] == [first, postponed, postponed, postponed, *rest]
         emit_slow(pg, 2, 0)
         wait_handled(pg, 5)
     assert pg.execute("SELECT event_type FROM outbox.parked") == [("bad",)]
@@ -231,8 +238,8 @@ def test_the_django_command_replaces_a_broken_connection_to_another_database(mak
     pg.execute("CREATE DATABASE other")
     with django_command(pg, make_project(pg, CONN_MAX_AGE="600"), SECOND_DATABASE) as dbname:
         pg.execute("SELECT outbox.emit(type, '{}') FROM unnest('{good, breaks, good, good}'::text[]) AS type", dbname=dbname)
-        wait_until(lambda: pg.value("SELECT backlog = 0 FROM outbox.stats() WHERE relay = 'search'", dbname=dbname), 60)
-    assert pg.execute("SELECT event_type FROM outbox.dead_letters", dbname=dbname) == [("breaks",)]
+        assert [event_type for event_type, _ in failed_events(pg, dbname)] == ["breaks"]
+    assert pg.value("SELECT confirmed FROM outbox.stats() WHERE relay = 'search'", dbname=dbname) == 3
 
 
 def test_the_node_example(pg):

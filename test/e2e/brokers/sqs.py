@@ -142,7 +142,7 @@ def test_entries_that_fail_for_a_while_keep_their_order(pg, sqs):
 
     seen, chance = set(), random.Random(1)
     accepted = fail_entries(sqs, failure_of)
-    sqs.attach(pg, ordering="pipelined", max_attempts=1)
+    sqs.attach(pg, ordering="pipelined")
     handlers.emit(pg, 3, 10)
     wait_relay(pg, "(confirmed, refused, reconnects) = (30, 0, 0)")
     assert seen and [[n for key, n in accepted if key == each] for each in (1, 2, 3)] == [list(range(1, 11))] * 3
@@ -162,7 +162,7 @@ def test_each_failed_entry_gets_its_own_outcome(pg, sqs):
 @pytest.mark.parametrize("answer", [error(400, "RequestThrottled"), error(403, "ThrottlingException"), (429, {}, b"")])
 def test_throttling_slows_the_relay_and_uses_no_attempts(pg, sqs, answer):
     sqs.script = for_batches(lambda request: answer if len(sqs.batches()) <= 5 else None)
-    sqs.attach(pg, max_attempts=1)
+    sqs.attach(pg)
     handlers.emit(pg, 5, 2)
     assert compare_with_log(pg, sqs).duplicates == 0
     wait_relay(pg, "(refused, reconnects) = (0, 0)")
@@ -215,7 +215,7 @@ def test_a_slow_response_body_is_awaited(pg, sqs):
     ids=["fault", "unknown code", "proxy", "redirect", "not JSON", "no entries", "large"])
 def test_an_unexpected_answer_confirms_nothing_and_kills_nothing(pg, sqs, answer):
     sqs.script = for_batches(lambda request: answer)
-    sqs.attach(pg, max_attempts=1)
+    sqs.attach(pg)
     handlers.emit(pg, 5)
     wait_relay(pg, "last_error ~ 'could not send to SQS queue' AND (confirmed, backlog, parked, dead) = (0, 5, 0, 0)")
     sqs.script = lambda request: None

@@ -213,10 +213,11 @@ def test_one_call_gives_every_node_the_destinations_secrets_and_grants(cluster, 
 def test_health_on_the_coordinator_covers_every_node(cluster, pg):
     first, second = cluster.workers
     pg.execute("CREATE ROLE monitor LOGIN IN ROLE pg_monitor")
-    pg.execute("CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE plpgsql AS $$BEGIN RAISE 'private value'; END$$")
+    pg.execute("CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE plpgsql AS"
+               " $$BEGIN IF $1 ->> 'event_type' = 't' THEN RAISE 'private value'; END IF; END$$")
     pg.execute("""SELECT outbox.create_relay('h', '{"handler": "public.handle", "max_attempts": 1}')""")
     cluster.distribute()
-    first.execute("SELECT outbox.emit('t', '{}')")
+    first.execute("SELECT outbox.emit('t', '{}'), outbox.emit('accepted', '{}')")
     second.stop()
     wait_until(lambda: "dead events" in dict(cluster.problems()))
     (status, reasons), = roles.run(pg, "monitor", "SELECT * FROM outbox.health()")

@@ -6,7 +6,7 @@ import time
 import psycopg
 import pytest
 
-from harness import handlers, roles, sources, transforms
+from harness import dead_letters, handlers, roles, sources, transforms
 from harness.handlers import emit
 from harness.receiver import create_webhook, first_arrivals, wait_webhook
 from harness.waiting import wait_until
@@ -54,10 +54,11 @@ class Failing:
             kill_deliveries(self.pg, receiver, 3)
         else:
             if kind == "relay":
-                handlers.create_relay(self.pg, max_attempts=1)
+                handlers.create_relay(self.pg)
             else:
-                handlers.create_inbox(self.pg, stage.queue, max_attempts=1)
+                handlers.create_inbox(self.pg, stage.queue)
             emit(self.pg, 1, 3)
+            dead_letters.wait_dead(self.pg, kind, self.name, 3)
         self.dead = wait_dead(self.pg, 3)
 
     def fix(self):

@@ -45,7 +45,8 @@ def test_filters_lanes_pause_drain_verify_and_stats_work(pg):
 @pytest.mark.core
 def test_a_poison_event_delays_only_its_key_and_can_be_resent(pg, note):
     trap(pg, 7, "SELECT 1 / (($1 #> '{payload,n}')::int - 50)")
-    create_relay(pg, max_attempts=2, on_dead="block")
+    pg.set(outbox_relay__max_attempts=2)
+    create_relay(pg, on_dead="block")
     emit(pg, 100, 100)
     wait_until(lambda: pg.value("SELECT dead FROM outbox.stats()") == 1)
     assert errors(pg) == {"7": "handler failed: division by zero (SQLSTATE 22012)"}
@@ -60,9 +61,9 @@ def test_many_failing_keys_and_a_timeout_do_not_hold_back_the_others(pg):
     for key in range(1, 40):
         trap(pg, key)
     trap(pg, 41, "SELECT pg_sleep(600)")
-    create_relay(pg, handler_timeout=500, max_attempts=1)
+    create_relay(pg, handler_timeout=500)
     emit(pg, 50)
-    assert "timeout" in errors(pg)["41"]
+    assert "timeout" in wait_until(lambda: errors(pg).get("41"))
     assert_exact(pg, 10)
 
 
@@ -83,8 +84,9 @@ def test_the_handler_has_the_rights_and_settings_of_its_role_and_no_more(pg):
                " current_setting('work_mem'), current_setting('enable_seqscan')) FROM secret"]
     for key, statement in enumerate(refused + allowed, 1):
         trap(pg, key, statement)
-    create_relay(pg, max_attempts=1)
+    create_relay(pg)
     emit(pg, len(refused + allowed))
+    wait_until(lambda: len(errors(pg)) + handlers.calls(pg) == len(refused + allowed))
     assert {key: error[-6:-1] for key, error in errors(pg).items()} == {str(key + 1): "42501" for key in range(len(refused))}
     assert pg.execute("TABLE app.seen") == [("app app 0 5MB on",)]
 
@@ -146,9 +148,10 @@ def test_a_deadlock_uses_no_attempt_unless_it_always_occurs(pg):
     pg.execute("SET ROLE app; CREATE SEQUENCE calls")
     trap(pg, 1, "DO $$BEGIN IF nextval('app.calls') <= 3 THEN RAISE deadlock_detected; END IF; END$$")
     trap(pg, 2, "DO $$BEGIN RAISE deadlock_detected; END$$")
-    create_relay(pg, max_attempts=1)
+    create_relay(pg)
     emit(pg, 2)
-    wait_until(lambda: pg.execute("SELECT entity_id FROM outbox.parked WHERE state = 'dead'") == [("2",)], 10, "only one is dead")
+    wait_until(lambda: pg.execute("SELECT entity_id FROM outbox.parked, outbox.stats() WHERE attempts = refused") == [("2",)],
+               10, "only one has used attempts")
     assert_exact(pg, 1)
 
 
@@ -166,12 +169,13 @@ def test_a_handler_recovers_from_a_changed_column_type(pg):
 
 def test_a_shutdown_cancels_the_handler_and_uses_no_attempt(pg):
     trap(pg, 1, "SELECT pg_sleep(600)")
-    create_relay(pg, handler_timeout=600_000, max_attempts=1)
+    create_relay(pg, handler_timeout=600_000)
     emit(pg, 1)
     wait_until(lambda: pg.execute("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
     pg.execute("DELETE FROM app.trap")
     pg.restart()
     assert_exact(pg, 1)
+    assert pg.value("SELECT refused FROM outbox.stats()") == 0
 
 
 def test_a_user_without_a_broker_is_told_about_default(make_server):

@@ -46,7 +46,7 @@ def test_session_state_ends_with_the_event(pg):
 @pytest.mark.parametrize("statement", ["SELECT pg_advisory_unlock_all()", "SELECT pg_advisory_lock(7); SELECT 1 / 0"])
 def test_the_lane_keeps_its_own_lock_and_no_other(pg, statement):
     handlers.trap(pg, 1, statement)
-    handlers.create_relay(pg, max_attempts=1)
+    handlers.create_relay(pg)
     handlers.emit(pg, keys=1)
-    wait_until(lambda: pg.value("SELECT confirmed + dead FROM outbox.stats()") == 1 and pg.execute(ADVISORY) == [LANE_LOCK],
+    wait_until(lambda: pg.value("SELECT confirmed + parked FROM outbox.stats()") == 1 and pg.execute(ADVISORY) == [LANE_LOCK],
                10, "only the lane's lock is left")

@@ -6,6 +6,7 @@ import pytest
 
 from harness import handlers
 from harness.consumer import read_queue
+from harness.dead_letters import leave_one_attempt, wait_dead
 from harness.handlers import create_inbox, create_relay, emit, trap, wait_calls, wait_inbox
 from harness.parked import alter
 from harness.waiting import wait_until
@@ -31,9 +32,10 @@ def skip_and_resend_the_first_of_two(pg, relay):
 def test_a_handler_sees_the_mark(brokerless):
     pg = brokerless
     pg.execute(handlers.SCHEMA)
-    create_relay(pg, max_attempts=1)
+    create_relay(pg)
     trap(pg, 1, FAIL_THE_FIRST)
     emit(pg, 1, 2)
+    wait_dead(pg, "relay", "audit")
     wait_calls(pg, 1)
     pg.execute("DELETE FROM app.trap; SELECT outbox.resend('relay', 'audit')")
     assert marks(pg, 2) == [(2, None), (1, True)]
@@ -48,9 +50,11 @@ def test_a_client_sees_the_mark_beside_the_events_own_headers(brokerless, header
         return found
 
     pg = brokerless
-    pg.execute("""SELECT outbox.create_relay('c', '{"consumer": "postgres", "max_attempts": 1}')""")
+    pg.execute("""SELECT outbox.create_relay('c', '{"consumer": "postgres"}')""")
     pg.execute("SELECT outbox.emit('t', '{}', 'thing', '1', headers => %s) FROM generate_series(1, 2)",
                (headers and json.dumps(headers),))
+    assert receive(fails=True) == headers
+    leave_one_attempt(pg, "relay", "c")
     assert [receive(fails=True), receive()] == [headers, headers]
     pg.execute("SELECT outbox.resend('relay', 'c')")
     assert receive() == (headers or {}) | {"outbox-late": True}
@@ -82,9 +86,10 @@ def test_an_inbox_passes_on_the_mark_of_a_message(stage, body):
 def test_an_inbox_marks_its_own_dead_letter_unless_the_key_has_waited(stage, at_death, at_resend):
     pg = stage.pg
     pg.execute(handlers.SCHEMA)
-    create_inbox(pg, stage.queue, max_attempts=1, on_dead=at_death)
+    create_inbox(pg, stage.queue, on_dead=at_death)
     trap(pg, 1, FAIL_THE_FIRST)
     emit(pg, 1, 2)
+    wait_dead(pg, "inbox", "in")
     wait_inbox(pg, "dead = 1 AND " + ("parked = 1" if at_death == "block" else "handled = 1"))
     pg.execute("SELECT outbox.alter_inbox('in', %s)", (json.dumps({"on_dead": at_resend}),))
     is_overtaken = "release" in (at_death, at_resend)

@@ -175,19 +175,18 @@ def test_a_batch_has_at_most_batch_bytes(pg, connect):
     assert batches == [[1, 2], [3], [4], [5]]
 
 
-def fail_first_event(one):
+def fail_first_event(pg, one):
     """The rest of its key then waits."""
-    one.receive()
-    one.fail()
+    one.fail_until_dead(pg)
     assert one.finds_nothing()
     one.session.rollback()
     return one
 
 
 def test_the_keeper_parks_what_waits_behind_a_dead_event_that_blocks(pg, connect):
-    create_relay(pg, on_dead="block", max_attempts=1, max_parked=3)
+    create_relay(pg, on_dead="block", max_parked=3)
     handlers.emit(pg, 1, 5)
-    one = fail_first_event(connect())
+    one = fail_first_event(pg, connect())
     wait_lanes(pg, "parked >= 2 AND dead = 1")
     assert one.finds_nothing()
     wait_lanes(pg, "state = 'holding'")
@@ -205,9 +204,9 @@ def parked_rows_read_by(one):
 
 
 def test_a_search_for_retries_does_not_read_the_events_that_wait(pg, connect):
-    create_relay(pg, lanes=2, on_dead="block", max_attempts=1)
+    create_relay(pg, lanes=2, on_dead="block")
     handlers.emit(pg, 1, 2000)
-    one = fail_first_event(connect())
+    one = fail_first_event(pg, connect())
     wait_lanes(pg, "sum(parked) = 1999")
     pg.execute("ANALYZE outbox.parked")
     handlers.emit(pg, 20)
@@ -234,20 +233,20 @@ def test_a_retry_does_not_read_all_events_that_are_due(pg, connect, statistics):
 
 
 def test_decisions_on_dead_events_let_their_keys_go_on_in_order(pg, connect):
-    create_relay(pg, on_dead="block", max_attempts=1)
+    create_relay(pg, on_dead="block")
     handlers.emit(pg, 2, 3)
     keyless = pg.value("""SELECT outbox.emit('t', '{"n": 1}')""")
-    one, dead = connect(), []
+    one = connect()
     one.session.execute("SET array_nulls = off")
-    for _ in range(3):
-        one.receive()
-        dead.append(one.rows[0][2])
-        one.fail()
-    assert dead[2] == keyless and one.finds_nothing()
+    dead = [one.fail_until_dead(pg) for _ in range(2)]
+    one.receive()
+    one.fail()      # with a third key, the lane mostly fails, and lets no event die
+    pg.execute("SELECT outbox.skip_event('relay', 'c', %s)", (str(keyless),))
+    assert one.rows[0][2] == keyless and one.finds_nothing()
     one.session.rollback()
     pg.execute("SELECT outbox.discard_dead('relay', 'c', %s)", (str(dead[0]),))
     assert one.take(2) == [("1", 2), ("1", 3)]
-    pg.execute("SELECT outbox.resend('relay', 'c')")
+    pg.execute("SELECT outbox.resend('relay', 'c'), outbox.resend('relay', 'c', %s)", (str(keyless),))
     assert by_key(one.take(4)) == {"2": [1, 2, 3], None: [1]}
     assert_counted_once(pg)
 
@@ -330,7 +329,7 @@ def test_a_client_that_waits_while_the_extension_is_dropped_keeps_no_lane_in_use
 
 
 def test_an_event_that_ends_every_client_fails_alone(pg, connect):
-    create_relay(pg, max_attempts=1)
+    create_relay(pg)
     handlers.emit(pg, 40)
     handled, deaths = [], 0
     one = connect()
@@ -346,7 +345,7 @@ def test_an_event_that_ends_every_client_fails_alone(pg, connect):
 
 
 def test_clients_that_are_killed_while_they_wait_cost_no_attempt(pg, connect):
-    create_relay(pg, max_attempts=1)
+    create_relay(pg)
     for one in [connect() for _ in range(3)]:
         one.start_waiting(pg)
         with socket.socket(fileno=os.dup(one.session.fileno())) as connection:
@@ -354,6 +353,7 @@ def test_clients_that_are_killed_while_they_wait_cost_no_attempt(pg, connect):
     handlers.emit(pg, 1)
     wait_until(lambda: not pg.execute("SELECT 1 FROM pg_stat_activity WHERE usename = 'app'"), WAKE_UP)
     assert connect().receive(wait="2 s") == [("1", 1)]
+    assert pg.value("SELECT refused FROM outbox.stats()") == 0
 
 
 def test_events_that_a_where_hides_are_parked_and_reported_and_stall_no_other_key(pg, connect):
@@ -382,7 +382,7 @@ def test_a_where_gets_one_event_per_key_before_any_acknowledgement(pg, connect):
 
 
 def test_looking_at_events_with_a_where_fails_none(pg, connect):
-    create_relay(pg, max_attempts=1)
+    create_relay(pg)
     handlers.emit(pg, 2)
     one, operator = connect(), connect()
     one.receive()
@@ -391,10 +391,11 @@ def test_looking_at_events_with_a_where_fails_none(pg, connect):
         operator.receive(clause="WHERE entity_id = 'other'")
         operator.session.commit()
     assert one.receive(wait="2 s") == [("2", 1)]
+    assert pg.value("SELECT refused FROM outbox.stats()") == 0
 
 
 def test_the_client_of_another_relay_may_look_too(pg, connect):
-    create_relay(pg, max_attempts=1)
+    create_relay(pg)
     pg.execute("""SELECT outbox.create_relay('own', '{"consumer": "app"}')""")
     handlers.emit(pg, 8)
     one, other = connect(), connect()

@@ -3,9 +3,9 @@
 import pytest
 
 from harness import handlers, jobs
+from harness.dead_letters import wait_dead
 from harness.receiver import create_webhook, wait_webhook
 from harness.sources import problems
-from harness.waiting import wait_until
 
 
 @pytest.fixture
@@ -21,11 +21,10 @@ def dead(pg):
 
 def job_with_dead_letters(pg):
     pg.execute("INSERT INTO app.trap SELECT id, 'SELECT 1 / 0' FROM t")
-    handlers.create_relay(pg, max_attempts=1)
+    handlers.create_relay(pg)
     job = jobs.backfill(pg, "t", relay="audit")
     jobs.wait(pg, job)
-    # An event dies only while others succeed.
-    wait_until(lambda: pg.execute("SELECT outbox.emit('accepted', '{}')") and dead(pg) == 10, interval=0.2)
+    wait_dead(pg, "relay", "audit", 10, handlers.SUCCEED)
     return job
 
 

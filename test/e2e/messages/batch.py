@@ -8,6 +8,7 @@ import pytest
 
 from harness import checker
 from harness.consumer import Consumer, read_queue
+from harness.dead_letters import wait_dead
 from harness.waiting import wait_until
 
 
@@ -159,8 +160,7 @@ def test_a_refused_message_is_tried_in_halves_until_the_bad_event_is_found_and_o
             assert of_key == sorted(of_key)
         assert 2 <= stage.stats()["refused"] <= 12
 
-        stage.pg.execute("SELECT outbox.alter_relay('default', '{\"max_attempts\": 1}')")
-        wait_until(lambda: stage.stats().get("dead", 0) == 1, 30, "the bad event is dead")
+        wait_dead(stage.pg, "relay", "default")
 
         def followed():
             messages.extend(consumer.messages(0.2))

@@ -7,6 +7,7 @@ import pytest
 
 from harness import handlers, transforms
 from harness.consumer import read_queue
+from harness.dead_letters import wait_dead
 from harness.handlers import emit
 from harness.parked import alter
 from harness.transforms import SHAPE, by_key, shaped
@@ -90,21 +91,23 @@ def test_a_transform_cannot_write_and_its_dead_events_do_not_stop_the_key(stage,
     for key, statement in enumerate(["INSERT INTO app.counter VALUES ('x')", "SELECT outbox.emit('loop', '{}')",
                                      "RESET transaction_read_only; INSERT INTO app.counter VALUES ('x')"], 1):
         handlers.trap(pg, key, statement)
-    alter(stage, json.dumps(SHAPE | {"max_attempts": 1, "on_dead": "release"}))
+    alter(stage, json.dumps(SHAPE | {"on_dead": "release"}))
     emit(pg, 4, 3)
-    assert by_key([message.envelope for message in messages(stage)], "n") == shaped([4], 3)
-    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.parked WHERE state = 'dead'") == 9)
-    assert pg.execute("SELECT (SELECT count(*) FROM app.counter), (SELECT count(*) FROM outbox.event)") == [(0, 12)]
+    wait_dead(pg, "relay", "default", 9, """SELECT outbox.emit('accepted', '{"n": 1}') FROM generate_series(1, 10)""")
+    assert by_key([message.envelope for message in messages(stage) if message.envelope["key"]], "n") == shaped([4], 3)
+    assert pg.value("SELECT count(*) FROM app.counter") == 0
+    assert pg.value("SELECT count(*) FROM outbox.event WHERE event_type <> 'accepted'") == 12
 
 
 def test_a_missing_function_stops_the_relay_and_uses_no_attempts(stage, pg):
-    alter(stage, json.dumps(SHAPE | {"max_attempts": 1}))
+    alter(stage, json.dumps(SHAPE))
     pg.execute("ALTER FUNCTION app.shape RENAME TO other")
     emit(pg, 1, 2)
     wait_until(lambda: "app.shape does not exist" in (stage.stats()["last_error"] or ""))
     wait_until(lambda: ("handler unavailable",) in pg.execute("SELECT problem FROM outbox.problems()"))
     pg.execute("ALTER FUNCTION app.other RENAME TO shape")
     assert by_key([message.envelope for message in messages(stage)], "n") == shaped([1], 2)
+    assert stage.stats()["refused"] == 0
     pg.execute("CALL outbox.drain_destination('relay', 'default')")
     assert pg.value("""SELECT outbox.alter_relay('default', '{"transform": null}') ?| '{role, transform_timeout}'""") is False
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.dead_letters import wait_dead
 from harness.pages import problem_sections
 from harness.waiting import wait_until
 
@@ -68,7 +69,7 @@ def test_parked_events_are_degraded_once_they_wait_too_long_and_so_are_dead_ones
     wait_until(lambda: stage.stats().get("parked") == 1, 20, "it is parked")
     assert health(stage.pg) == ("ok", [])
     wait_for(stage.pg, "degraded", "relay default: parked events", "1, the oldest since", max_delay="0")
-    stage.pg.set(outbox_relay__max_attempts=1)
+    wait_dead(stage.pg, "relay", "default")
     wait_for(stage.pg, "degraded", "relay default: dead events", "basic.nack")
     stage.pg.execute("SELECT outbox.discard_dead('relay', 'default', older_than => '0')")
     wait_for(stage.pg, "ok")

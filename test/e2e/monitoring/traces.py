@@ -6,6 +6,7 @@ import psycopg
 import pytest
 
 from harness import handlers, jobs, roles
+from harness.dead_letters import wait_dead
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
@@ -26,8 +27,8 @@ def ask(pg, sql, *parameters):
 def test_one_call_shows_the_events_of_a_row_at_every_destination(stage, receiver):
     pg = roles.with_operator(stage.pg)
     pg.execute(handlers.SCHEMA + "CREATE TABLE issues (id int PRIMARY KEY, workspace_id text); SELECT outbox.track('issues')")
-    handlers.create_relay(pg, max_attempts=1, event_types="*.created")
-    handlers.create_inbox(pg, stage.queue, max_attempts=1)
+    handlers.create_relay(pg, event_types="*.created")
+    handlers.create_inbox(pg, stage.queue)
     handlers.trap(pg, 7, "SELECT 1 / ($1 ->> 'event_type' = 'issues.deleted')::int")
     receiver.answer = lambda request: 400 if (request.path, request.json["event_type"]) == ("/picky", "issues.created") else 200
     for name, options in {"all": {}, "picky": {"retry_schedule": [1]}, "paused": {"workspace_id": "w"},
@@ -36,6 +37,8 @@ def test_one_call_shows_the_events_of_a_row_at_every_destination(stage, receiver
     pg.execute("SELECT outbox.pause_destination('webhook', 'paused')")
     pg.execute("INSERT INTO issues VALUES (7, 'w'); DELETE FROM issues; SELECT outbox.emit('t', '{}', 'issues', '8')")
     create_webhook(pg, receiver, "too-late", critical=True)
+    wait_dead(pg, "relay", "audit")
+    wait_dead(pg, "inbox", "in")
 
     expected = [("issues.created", *step) for step in [
         ("relay", "default", "processed"), ("relay", "audit", "dead"),
@@ -179,9 +182,9 @@ def test_an_inbox_shows_the_replay_of_an_event_that_it_has_discarded(stage):
     pg = stage.pg
     pg.execute(handlers.SCHEMA)
     handlers.trap(pg, 1)
-    handlers.create_inbox(pg, stage.queue, max_attempts=1)
+    handlers.create_inbox(pg, stage.queue)
     handlers.emit(pg, 2)
-    handlers.wait_inbox(pg, "dead = 1")
+    wait_dead(pg, "inbox", "in")
     pg.execute("SELECT outbox.discard_dead('inbox', 'in', older_than => '0'); DELETE FROM app.trap")
     assert trace() == [("discarded", None)]
     jobs.replay(pg, "default", fresh_ids=True)

@@ -88,7 +88,7 @@ def test_a_full_disk_uses_up_no_attempts_of_a_handler(pg):
     """This handler needs several times the reserve, so it must stall until space is added."""
     pg.execute(handlers.SCHEMA + "CREATE OR REPLACE FUNCTION app.on_event(event jsonb) RETURNS void LANGUAGE sql"
                " AS $$ INSERT INTO app.handled (event) VALUES (event) $$")
-    handlers.create_relay(pg, max_attempts=1)
+    handlers.create_relay(pg)
     pg.execute("SELECT outbox.pause_destination('relay', 'audit')")
     with filled_by_an_application(pg) as committed:
         pg.execute("SELECT outbox.resume_destination('relay', 'audit')")

@@ -5,6 +5,7 @@ import time
 import pytest
 from psycopg import errors
 
+from harness.dead_letters import wait_dead
 from harness.waiting import wait_until
 
 LIMITS = "SELECT outbox.max_retained('{}'), current_setting('outbox_relay.dead_retention')"
@@ -15,10 +16,10 @@ def test_a_limit_without_a_unit_deletes_nothing_and_health_says_so(start_install
     pg = start_installed(outbox_relay__max_retained=50, outbox_relay__dead_retention=1, outbox_relay__retention="1s")
     pg.execute("""CREATE FUNCTION refuse(jsonb) RETURNS void LANGUAGE plpgsql AS 'BEGIN RAISE $$no$$; END';
                   SELECT outbox.drop_relay('default');
-                  SELECT outbox.create_relay('dead', '{"handler": "refuse", "event_types": "bad", "max_attempts": 1}'),
+                  SELECT outbox.create_relay('dead', '{"handler": "refuse", "event_types": "bad"}'),
                          outbox.create_relay('away', '{"consumer": "postgres", "event_types": "t"}')""")
     pg.execute("SELECT outbox.emit('bad', '{}'), outbox.emit('t', '{}')")
-    wait_until(lambda: pg.execute("TABLE outbox.dead_letters"))
+    wait_dead(pg, "relay", "dead")
     pg.execute("SELECT count(outbox.emit('t', to_jsonb(repeat('x', 500)))) FROM generate_series(1, 4000)")
     time.sleep(2.5)
     discarded = "SELECT name FROM outbox.relay WHERE discarded > 0 ORDER BY 1"

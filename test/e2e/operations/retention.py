@@ -194,11 +194,10 @@ def test_dead_events_and_slices_go_beside_an_open_batch_and_other_locks(brokerle
     pg = brokerless
     emit = "SELECT outbox.emit('t', jsonb_build_object('n', %s::int), 'thing', %s)"
     pg.set(outbox_relay__retention="2s")
-    clients.create_relay(pg, max_attempts=1, on_dead="block")
+    clients.create_relay(pg, on_dead="block")
     with clients.client(pg) as client, pg.connect(autocommit=False) as other:
         pg.execute(emit, (1, "a"))
-        client.receive()
-        client.fail()
+        client.fail_until_dead(pg)
         wait_until(lambda: pg.value("SELECT count(until) FROM outbox.slice") or not pg.execute("TABLE outbox.event"))
         pg.execute(emit, (2, "a"))
         pg.execute(emit, (3, "b"))

@@ -7,6 +7,7 @@ import pytest
 
 from harness import processes
 from harness.consumer import Consumer, read_queue
+from harness.dead_letters import wait_dead
 from harness.parked import alter, emit, parked, types, wait_parked
 from harness.waiting import wait_until
 
@@ -50,9 +51,12 @@ def test_a_refused_event_is_parked_with_its_key_tried_again_and_delivered_in_ord
 @pytest.mark.core
 def test_an_event_is_dead_after_max_attempts_its_key_goes_on_and_a_redriven_one_says_that_it_is_late(stage, broker, other):
     alter(stage, '{"max_attempts": 2}')
-    fill(stage, "full.#")
-    emit(stage, "full.first", "1")
+    stage.broker.delete(queues=[stage.queue])
+    stage.broker.declare(stage.queue, binding="full.#", **{"x-max-length-bytes": 500_000, "x-overflow": "reject-publish"})
+    emit(stage, "full.first", "1", payload=json.dumps("x" * 500_000))
     emit(stage, "good.second", "1")
+    wait_until(lambda: emit(stage, "full.first", "small") or parked(stage, "state = 'dead'"), what="it dies while others succeed")
+    stage.wait_settled()
     wait_parked(stage, 1, "state = 'dead' AND reason = 'refused' AND attempts = 2 AND last_error LIKE '%basic.nack%'")
     wait_parked(stage, 1)
     assert types(read_queue(broker, other, (), quiet=1)) == ["good.second"]
@@ -67,11 +71,12 @@ def test_an_event_is_dead_after_max_attempts_its_key_goes_on_and_a_redriven_one_
 
 @pytest.mark.parametrize("decision", ["resend", "discard", "skip"])
 def test_with_on_dead_block_the_key_waits_until_someone_decides(stage, broker, other, decision):
-    alter(stage, '{"max_attempts": 1, "on_dead": "block"}')
+    alter(stage, '{"on_dead": "block"}')
     fill(stage, "full.#")
     emit(stage, "full.first", "1")
     emit(stage, "good.second", "1")
     emit(stage, "good.third", "2")
+    wait_dead(stage.pg, "relay", "default")
     wait_parked(stage, 2)
     assert types(read_queue(broker, other, (), quiet=1)) == ["good.third"]
     blocked = stage.pg.execute("SELECT relay, entity_type, ordering_key, state, reason, waiting FROM outbox.blocked_keys")

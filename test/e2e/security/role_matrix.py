@@ -12,6 +12,7 @@ import psycopg
 import pytest
 
 from harness import jobs, matrix, roles
+from harness.dead_letters import wait_dead
 from harness.waiting import wait_until
 
 # ann has the documented grants, and every privilege on bob's tables. `member` is a member of bob.
@@ -128,9 +129,9 @@ def test_a_resent_event_runs_its_handler_as_the_handlers_role(with_roles):
     pg = with_roles
     pg.execute("GRANT EXECUTE ON FUNCTION outbox.resend TO ann;" + SETUP)
     roles.run(pg, "bob", SPY + "CREATE OR REPLACE FUNCTION handle(jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT 1 / 0 = 1'")
-    pg.execute("SELECT outbox.create_relay('r', " + HANDLER.format('"max_attempts": 1') + ")")
+    pg.execute("SELECT outbox.create_relay('r', " + HANDLER.format('"event_types": "poke"') + ")")
     pg.execute("SELECT outbox.emit('poke', '{}')")
-    wait_until(lambda: pg.execute("TABLE outbox.dead_letters"))
+    wait_dead(pg, "relay", "r")
     roles.run(pg, "bob", "CREATE OR REPLACE FUNCTION handle(jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT bob.spy($1)'")
     for actor in ("bob", "monitor"):
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
