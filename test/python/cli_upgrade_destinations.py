@@ -62,6 +62,21 @@ def test_resting_webhooks_and_those_with_batches_are_listed(make_server, command
         "it is disabled, with a backlog of 5", "it is paused, with a backlog of 0"]
 
 
+def test_each_own_limit_of_attempts_is_listed(make_server, command):
+    pg = releases.install_catalog(make_server(outbox_relay__max_attempts=5).start(), releases.LATEST)
+    with releases.as_released(pg) as session:
+        session.execute("""
+            CREATE FUNCTION handle(jsonb) RETURNS int RETURN 0;
+            SELECT outbox.create_relay('own', '{"handler": "handle", "max_attempts": 20}'),
+                   outbox.create_relay('plain', '{"handler": "handle"}'),
+                   outbox.create_inbox('in', '{"queue": "q", "handler": "handle", "max_attempts": 1}')""")
+    command.use(pg)
+    result, = command.json("upgrade", "--check", code=7)
+    assert sorted((item["check"], item["object"], item["advice"]) for item in result["items"]) == [
+        ("attempt limits", 'inbox "in"', "its max_attempts is 1"), ("attempt limits", "outbox_relay.max_attempts", "it is 5"),
+        ("attempt limits", 'relay "own"', "its max_attempts is 20")]
+
+
 def test_the_defaults_that_lose_events_or_their_order_are_listed(make_server, command):
     pg = make_server(outbox_relay__max_retained=5000, outbox_relay__dead_retention="7d")
     releases.install_catalog(pg.start(), releases.LATEST)

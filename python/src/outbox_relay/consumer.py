@@ -237,7 +237,8 @@ class Consumer(Loop):
     """Calls handle(event, connection) for each event of the relay. It needs psycopg 3.
 
     If the handler raises an exception, the event is retried later, and the later events of its key wait for it.
-    After the relay's max_attempts it is a dead letter. NotNow postpones all events instead, without a limit.
+    If other events succeed meanwhile, it is a dead letter after the relay's max_attempts. If all fail, none dies.
+    NotNow postpones all events instead, without a limit.
     """
 
     def __init__(self, conninfo: str, relay: str, handle: Callable[[Event, "psycopg.Connection[Any]"], object], *,

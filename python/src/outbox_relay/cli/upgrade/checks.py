@@ -185,6 +185,11 @@ BATCHES = """
       FROM destinations
      WHERE kind = 'webhook' AND lower(btrim(options ->> 'body')) IN ('batch', 'ndjson')
        AND coalesce(options ->> 'error_member', options ->> 'items_member') IS NULL"""
+LIMITS = """
+    SELECT format('%%s "%%s"', kind, name), format('its max_attempts is %%s', options ->> 'max_attempts'), NULL
+      FROM destinations WHERE options ->> 'max_attempts' IS NOT NULL
+    UNION ALL
+    SELECT name, format('it is %%s', setting), NULL FROM pg_settings WHERE name = 'outbox_relay.max_attempts' AND setting <> '20'"""
 
 # These concern the SQL edition too.
 OF_RULES = (
@@ -236,6 +241,10 @@ CHECKS = (
     Check("2.0", "batch responses",
           '2.0 reads the responses of these webhooks. If "errors" reports no failure at a receiver, set "error_member" to the '
           "member that does.", BATCHES),
+    Check("2.0", "attempt limits",
+          "2.0 applies these limits only to an event that fails again after another has succeeded. No event dies in an outage, and "
+          "a key that fails alone gets at least 20 attempts. If you use a limit to prevent retries, make the code safe to repeat.",
+          LIMITS),
     Check("2.0", "dependent objects",
           "These objects depend on a routine that 2.0 removes. The update fails until you change or drop them.", DEPENDENTS),
     Check("2.0", "routines",
