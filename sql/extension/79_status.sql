@@ -39,7 +39,8 @@ CREATE OR REPLACE FUNCTION outbox.lane_status(max_delay interval, lanes outbox.s
         SELECT relay_id, lane, sum(events)::bigint AS events, min(oldest) AS oldest, max(newest) FILTER (WHERE is_refused AND events > 1) AS blocked_at
           FROM (SELECT relay_id, CASE r.lanes WHEN 1 THEN 0 ELSE outbox.lane_of_key(r.lanes, id, entity_type, entity_id, ordering_key) END,
                        count(*), min(parked_at), max(since), bool_or(reason = 'refused')
-                  FROM outbox.parked JOIN (SELECT DISTINCT relay_id, lanes FROM lanes WHERE failing_since IS NOT NULL) AS r USING (relay_id)
+                  FROM outbox.parked JOIN (SELECT DISTINCT relay_id, lanes FROM lanes
+                                            WHERE failing_since IS NOT NULL OR oldest_pending < now() - max_delay) AS r USING (relay_id)
                  WHERE state = 'parked' GROUP BY 1, 2, coalesce(key_hash, id)) AS keys (relay_id, lane, events, oldest, newest, is_refused)
          GROUP BY relay_id, lane
     ), judged AS (
@@ -110,7 +111,7 @@ CREATE OR REPLACE FUNCTION outbox.unroutable_since(relay_id integer, lanes integ
 $$;
 COMMENT ON FUNCTION outbox.unroutable_since IS 'Internal. Since when unroutable events have stalled the relay. Null if they have not.';
 
--- With a low max_attempts, the events of an outage die before they are late. Relays and inboxes share their IDs.
+-- Events that are dead immediately, such as invalid messages, are never late. Relays and inboxes share their IDs.
 CREATE OR REPLACE FUNCTION outbox.only_deaths(id integer, lanes integer, max_delay interval) RETURNS boolean
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT min(key) <> max(key) AND max(parked_at) - min(parked_at) > max_delay

@@ -37,6 +37,17 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
  ORDER BY r.relay_id, l.lane
 )sql";
 
+pg::Time wall_now()
+{
+    return std::chrono::floor<std::chrono::microseconds>(std::chrono::system_clock::now());
+}
+
+void add_pending_since(std::int64_t since, Backlog &backlog)
+{
+    if (since != 0 && (backlog.oldest == 0 || since < backlog.oldest))
+        backlog.oldest = since;
+}
+
 // The backlog of a full route is in outbox.parked. It counts as pending, so that it raises the same alerts.
 // A key that already failed while others succeeded is left out, or it would make the shortest outage late.
 // One failure shows that, unless retries succeed too, as they do while a full queue drains.
@@ -45,28 +56,63 @@ void add_held_events(const std::string &relay_id, const LaneStats &shown, Backlo
     const FailurePolicy &policy = shown.routes[0].policy;
     const pg::Time succeeded_at = route_worked_at(shown);
     const pg::Time worked_at = succeeded_at != pg::Time{} ? succeeded_at : policy.failing_since();
-    const std::int64_t oldest = pg::time_of(
-        pg::select_value<pg::Value>(R"sql(
+    const std::int64_t oldest = pg::time_of(pg::select_value<pg::Value>(
+        R"sql(
         SELECT (extract(epoch FROM min(parked_at) - '2000-01-01 00:00:00+00') * 1000000)::bigint
           FROM (SELECT min(parked_at) FROM outbox.parked WHERE relay_id = $1::int AND state = 'parked' AND reason <> 'unroutable'
                  GROUP BY coalesce(key_hash, id) HAVING bool_or((attempts > 1 OR reason = 'refused' AND NOT $3) AND parked_at < $2) IS NOT TRUE) AS keys (parked_at))sql",
-                                    {relay_id, policy.is_backing_off() ? worked_at : pg::Time{},
-                                     policy.has_recovered_lately(std::chrono::floor<std::chrono::microseconds>(
-                                         std::chrono::system_clock::now()))}));
-    if (oldest != 0 && (backlog.oldest == 0 || oldest < backlog.oldest))
-        backlog.oldest = oldest;
+        {relay_id, policy.is_backing_off() ? worked_at : pg::Time{}, policy.has_recovered_lately(wall_now())}));
+    add_pending_since(oldest, backlog);
+}
+
+pg::Time from_timestamp(std::int64_t timestamp)
+{
+    return server_epoch + std::chrono::microseconds(timestamp);
+}
+
+// The first success ends an outage, but its other events are still only in outbox.parked. A retry that nobody makes is
+// therefore pending from the time that it was due, like an event in the log. An event that keeps failing is never late
+// by this, because each try sets a new time. Returns whether a retry was due before `due_before`.
+bool add_neglected_retries(const LanePosition &position, pg::Time due_before, pg::Time not_before, Backlog &backlog)
+{
+    static pg::Query<pg::Time> select(R"sql(
+        SELECT next_attempt_at FROM outbox.parked
+         WHERE relay_id = $1 AND state = 'parked' AND next_attempt_at < $4 AND reason <> 'unroutable'
+           AND ($2 = 1 OR outbox.lane_of_key($2, id, entity_type, entity_id, ordering_key) = $3)
+         ORDER BY next_attempt_at LIMIT 1)sql");
+    const auto rows = select({std::stoi(position.relay_id), position.lanes, std::stoi(position.lane), due_before});
+    if (rows.empty())
+        return false;
+    add_pending_since((std::max(std::get<0>(rows.front()), not_before) - server_epoch).count(), backlog);
+    return true;
+}
+
+// For a lane that has no worker or client. During a backoff, a retry may be long overdue, and only wait for its probe.
+bool add_abandoned_retries(const LanePosition &position, LaneReport &report)
+{
+    const LaneStats &shown = report.shown;
+    const bool backs_off = shown.routes[0].policy.is_backing_off();
+    return add_neglected_retries(position, wall_now(), backs_off ? from_timestamp(shown.last_error_at) : pg::Time{},
+                                 report.backlog);
 }
 
 // Between two batches, a lane with a consumer has no process. Whether clients still come shows only in the time of
 // their last call.
-void describe_consumer_lane(LaneReport &report)
+void describe_consumer_lane(const LanePosition &position, bool has_parked, LaneReport &report)
 {
     constexpr std::chrono::seconds longest_pause{10};
     const LaneStats &shown = report.shown;
     const bool is_read = std::chrono::steady_clock::now() - shown.moved_at < longest_pause;
+    const FailurePolicy &policy = shown.routes[0].policy;
+    bool has_retries = false;
+    if (has_parked && !is_read)
+        has_retries = add_abandoned_retries(position, report);
+    else if (has_parked && !policy.is_backing_off()) // clients may take them, but roll back or postpone each batch
+        has_retries =
+            add_neglected_retries(position, from_timestamp(shown.since), policy.succeeded_at(), report.backlog);
     if (shown.pid != 0 || (is_read && (shown.state == LaneState::holding || shown.state == LaneState::probing)))
         return;
-    if (report.backlog.events == 0) {
+    if (report.backlog.events == 0 && !has_retries) {
         report.state = name_of(LaneState::idle);
         report.detail.clear();
     } else if (is_read) {
@@ -90,7 +136,7 @@ LanePosition position_of(const pg::Row &row)
             .is_dormant = row[16] == "t"};
 }
 
-LaneReport report_of(const pg::Row &row, const LanePosition &position, const Backlog &backlog)
+LaneReport report_of(const pg::Row &row, const LanePosition &position, const Backlog &backlog, bool has_parked)
 {
     LaneReport report{.relay = *row[0],
                       .lane = std::stoi(*row[2]),
@@ -116,18 +162,18 @@ LaneReport report_of(const pg::Row &row, const LanePosition &position, const Bac
     if (shown.state == LaneState::holding || shown.state == LaneState::probing)
         add_held_events(position.relay_id, shown, report.backlog);
     if (row[15] == "t") {
-        describe_consumer_lane(report);
+        describe_consumer_lane(position, has_parked, report);
         return report;
     }
-    if (shown.pid == 0 && report.backlog.events > 0 &&
-        (shown.state == LaneState::idle || shown.state == LaneState::relaying)) {
+    const bool has_retries = shown.pid == 0 && has_parked && add_abandoned_retries(position, report);
+    const bool has_work = report.backlog.events > 0 || has_retries;
+    if (shown.pid == 0 && has_work && (shown.state == LaneState::idle || shown.state == LaneState::relaying)) {
         report.state = name_of(LaneState::relaying);
         report.detail = "waiting for a worker slot (max_worker_processes)";
     }
     if (shown.state == LaneState::stopped) // what it waits for
-        report.detail = report.backlog.events > 0
-                            ? "see outbox_relay.databases, max_worker_processes and the server's log"
-                            : "starts with the first event";
+        report.detail = has_work ? "see outbox_relay.databases, max_worker_processes and the server's log"
+                                 : "starts with the first event";
     return report;
 }
 
@@ -144,8 +190,12 @@ std::vector<LaneReport> report_lanes(std::optional<int> only_relay)
     const std::vector<Backlog> backlogs = count_backlogs(positions);
     std::vector<LaneReport> reports;
     reports.reserve(rows.size());
-    for (std::size_t i = 0; i < rows.size(); ++i)
-        reports.push_back(report_of(rows[i], positions[i], backlogs[i]));
+    bool has_parked = false; // lane 0 comes first, and has the count of its relay
+    for (std::size_t i = 0; i < rows.size(); ++i) {
+        if (positions[i].lane == "0")
+            has_parked = rows[i][12] != "0";
+        reports.push_back(report_of(rows[i], positions[i], backlogs[i], has_parked));
+    }
     return reports;
 }
 

@@ -178,6 +178,16 @@ def test_a_shutdown_cancels_the_handler_and_uses_no_attempt(pg):
     assert pg.value("SELECT refused FROM outbox.stats()") == 0
 
 
+def test_health_pages_for_a_retry_that_no_worker_makes(pg):
+    trap(pg, 1)
+    create_relay(pg)
+    emit(pg, 2)
+    wait_until(lambda: pg.value("SELECT (backlog, parked, confirmed) = (0, 1, 1) FROM outbox.stats()"))
+    pg.set(outbox_relay__databases="elsewhere")
+    pg.restart()
+    wait_until(lambda: ("failing", "no worker") in pg.execute("SELECT severity, problem FROM outbox.problems('0')"), 10)
+
+
 def test_a_user_without_a_broker_is_told_about_default(make_server):
     pg = make_server().start()
     pg.execute("CREATE EXTENSION outbox_relay;" + handlers.SCHEMA)

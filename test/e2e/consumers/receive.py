@@ -457,6 +457,29 @@ def test_health_reports_a_relay_that_nobody_reads(pg, connect):
     assert pg.execute("SELECT problem FROM outbox.problems('0')") == []
 
 
+def test_health_pages_for_the_events_of_an_outage_that_nobody_takes_after_the_repair(pg, connect):
+    def problems(max_delay):
+        return pg.execute("SELECT problem, detail FROM outbox.problems(%s) WHERE severity = 'failing'", (max_delay,))
+
+    create_relay(pg)
+    handlers.emit(pg, 199)
+    one = connect()
+    fail_uncommitted(one)
+    one.session.commit()
+    one.receive(1)
+    one.ack_all()
+    assert pg.execute("SELECT backlog, parked FROM outbox.stats()") == [(0, 198)]
+    one.receive()
+    one.session.rollback()
+    assert problems("1 min") == []
+    postponed = problems("0")
+    wait_until(lambda: "no consumer" in dict(problems("5 s")), 15, "the absent client pages", interval=0.2)
+    assert [problem for problem, _ in postponed] == ["behind"]
+    assert "198 events wait" in dict(problems("5 s"))["no consumer"] and problems("1 min") == []
+    one.take(198)
+    assert problems("0") == []
+
+
 def test_a_change_of_lanes_keeps_each_key_in_order(pg, connect):
     create_relay(pg)
     one, taken = connect(), []
