@@ -2,6 +2,7 @@
 
 #include "pg/advisory_lock.hpp"
 #include "pg/compat.hpp"
+#include "pg/roles/user_code.hpp"
 #include "worker/latch.hpp"
 #include "worker/notes.hpp"
 #include "worker/server_log.hpp"
@@ -160,6 +161,7 @@ void connect_to_database(Oid database)
                 unpinned_values[&setting - pinned_settings] = MemoryContextStrdup(TopMemoryContext, value);
                 SetConfigOption(setting.name, setting.value, PGC_SUSET, PGC_S_OVERRIDE);
             }
+        pg::disarm_fatal_settings();
         SetConfigOption("application_name", MyBgworkerEntry->bgw_name, PGC_USERSET, PGC_S_OVERRIDE);
         pgstat_report_appname(MyBgworkerEntry->bgw_name);
         report_resting();

@@ -5,6 +5,7 @@
 
 extern "C" {
 #include "postmaster/bgworker.h"
+#include "utils/guc_tables.h"
 #include "utils/rls.h"
 #include "utils/snapmgr.h"
 #include "utils/timeout.h"
@@ -18,16 +19,36 @@ namespace {
 constexpr int cancel_interval = 100; // milliseconds
 
 volatile sig_atomic_t has_timed_out = 0;
+volatile sig_atomic_t was_transaction_timeout = 0;
+
+void cancel(bool is_transaction_timeout)
+{
+    has_timed_out = 1;
+    was_transaction_timeout = is_transaction_timeout ? 1 : 0;
+    InterruptPending = 1;
+    QueryCancelPending = 1;
+}
 
 // STATEMENT_TIMEOUT cannot repeat: rearming it clears the indicator that a worker's SIGINT handler checks.
 TimeoutId cancel_timer()
 {
-    static const TimeoutId id = RegisterTimeout(USER_TIMEOUT, [] {
-        has_timed_out = 1;
-        InterruptPending = 1;
-        QueryCancelPending = 1;
-    });
+    static const TimeoutId id = RegisterTimeout(USER_TIMEOUT, [] { cancel(false); });
     return id;
+}
+
+// The pointer through which a boolean setting changes its variable. The setting must exist.
+bool *&variable_of_setting(const char *name)
+{
+#if PG_VERSION_NUM >= 190000
+    return ::find_option(name, false, false, ERROR)->_bool.variable;
+#elif PG_VERSION_NUM >= 160000
+    return reinterpret_cast<config_bool *>(::find_option(name, false, false, ERROR))->variable;
+#else
+    config_generic **setting = get_guc_variables();
+    while (strcmp((*setting)->name, name) != 0)
+        ++setting;
+    return reinterpret_cast<config_bool *>(*setting)->variable;
+#endif
 }
 
 // A client's statement_timeout is its own choice, but our workers have none.
@@ -71,6 +92,15 @@ void leave_user_code(const Caller &caller)
         PopActiveSnapshot();
 }
 
+void disarm_fatal_settings()
+{
+    static bool ignored = false;
+    variable_of_setting("exit_on_error") = &ignored;
+#if PG_VERSION_NUM >= 170000
+    RegisterTimeout(TRANSACTION_TIMEOUT, [] { cancel(true); });
+#endif
+}
+
 void cancel_user_code_after(int milliseconds)
 {
     has_timed_out = 0;
@@ -81,6 +111,11 @@ void cancel_user_code_after(int milliseconds)
 bool has_user_code_timed_out()
 {
     return has_timed_out != 0;
+}
+
+bool has_transaction_timed_out()
+{
+    return has_timed_out != 0 && was_transaction_timeout != 0;
 }
 
 void end_user_code_timeout()

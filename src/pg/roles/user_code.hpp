@@ -32,11 +32,18 @@ Caller enter_user_code(const UserCode &code);
 // Also reverts the settings that the code has changed.
 void leave_user_code(const Caller &caller);
 
+// For a worker, once it is connected and exit_on_error is off. A function or its role can set two settings that end
+// the process. No failure would be recorded, so the next worker would begin with the same event. After this call,
+// exit_on_error has no effect, and transaction_timeout cancels the code as its other timeout does.
+void disarm_fatal_settings();
+
 // For a worker, which has no statement_timeout. The cancellation repeats, because a function can catch it.
 void cancel_user_code_after(int milliseconds);
 // Also withdraws a cancellation that is pending.
 void end_user_code_timeout();
 // Whether the last timeout has fired. An operator, a foreign server or the code itself can raise the same error.
 bool has_user_code_timed_out();
+// Whether that timeout was the setting transaction_timeout.
+bool has_transaction_timed_out();
 
 } // namespace outbox::pg

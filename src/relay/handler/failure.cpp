@@ -26,7 +26,10 @@ HandlerFailure failure_of(const std::string &noun, const pg::Error &error)
         .permanent = is_unfit || (fault == log::EventFault::loop && error.sqlstate() == ERRCODE_STATEMENT_TOO_COMPLEX),
         .timed_out = error.sqlstate() == ERRCODE_QUERY_CANCELED && pg::has_user_code_timed_out()};
     std::string cause = error.what();
-    if (failure.timed_out) {
+    if (failure.timed_out && pg::has_transaction_timed_out()) {
+        cause = "canceled after transaction_timeout";
+        failure.hint = "Make the function faster, or raise the transaction_timeout that it or its role sets.";
+    } else if (failure.timed_out) {
         cause = "canceled after " + noun + "_timeout";
         failure.hint = "Make the function faster, or raise the option \"" + noun + "_timeout\".";
     } else if (is_unfit) {

@@ -53,11 +53,11 @@ std::span<const Datum> settings_of(Relation catalog, Oid database, Oid role)
 }
 
 // A login ignores these in ALTER ROLE ... SET, or its first transaction resets them. And a handler runs as the role
-// that its options name, and its errors must not end the worker.
+// that its options name.
 bool is_ignored(const char *setting)
 {
     return std::ranges::any_of(std::array{"session_authorization", "role", "transaction_read_only",
-                                          "transaction_isolation", "transaction_deferrable", "exit_on_error"},
+                                          "transaction_isolation", "transaction_deferrable"},
                                [&](const char *ignored) { return pg_strcasecmp(setting, ignored) == 0; });
 }
 
