@@ -96,16 +96,10 @@ WallTime reported_first_failure(const Endpoint &endpoint, const Delivery &delive
     return delivery.attempts > 0 ? delivery.queued_at : now; // a row of an old dump has only its attempts
 }
 
-bool keeps_schedule(const Endpoint &endpoint)
-{
-    return endpoint.config.options.has_own_schedule ||
-           is_crowded(endpoint.state.backlog, endpoint.config.options.max_backlog);
-}
-
 bool has_extra_try(const Endpoint &endpoint, const Delivery &delivery, WallTime now)
 {
     return endpoint.policy.grants_extra_try(
-        {.first_failed_at = delivery.first_failed_at, .keeps_schedule = keeps_schedule(endpoint)}, now);
+        {.first_failed_at = delivery.first_failed_at, .keeps_schedule = endpoint.config.options.has_own_schedule}, now);
 }
 
 Fault report_failure(Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, WallTime now)
@@ -117,7 +111,7 @@ Fault report_failure(Endpoint &endpoint, const Delivery &delivery, const HttpRes
     const Fault fault =
         endpoint.policy.failed({.key = static_cast<std::uint64_t>(delivery.key),
                                 .first_failed_at = reported_first_failure(endpoint, delivery, response, now),
-                                .keeps_schedule = keeps_schedule(endpoint)},
+                                .keeps_schedule = endpoint.config.options.has_own_schedule},
                                now);
     state.failing_since = endpoint.policy.failing_since();
     state.outage_since = endpoint.policy.outage_since();
