@@ -268,8 +268,12 @@ void WebhookSession::catch_up()
          left > 0 && !scheduler_.must_write() && Clock::now() < now.steady + load_interval; --left) {
         const webhook::Endpoint &endpoint = scheduler_.next_to_catch_up();
         const int room = scheduler_.room(endpoint);
-        scheduler_.took_deferred(endpoint.config.id,
-                                 room == 0 || webhook::load_deferred(router_, endpoint, room, now.wall));
+        bool has_more = true;
+        if (room > 0 && endpoint.is_at_max_rows())
+            webhook::scan_deferred(router_, endpoint, room, now.wall);
+        else if (room > 0)
+            has_more = webhook::load_deferred(router_, endpoint, room, now.wall);
+        scheduler_.took_deferred(endpoint.config.id, has_more);
     }
 }
 

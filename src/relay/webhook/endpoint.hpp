@@ -2,6 +2,7 @@
 #pragma once
 
 #include "base/probe_hints.hpp"
+#include "base/retry_pace.hpp"
 #include "relay/flow/intake.hpp"
 #include "relay/flow/rate_limit.hpp"
 #include "relay/message/transform.hpp"
@@ -87,6 +88,7 @@ struct Config {
     WallTime old_key_until{};
     bool paused = false;
     std::shared_ptr<const Credentials> credentials{};
+    std::int64_t usual_max_rows = 100'000; // no column; only tests change it
 };
 
 // A row of outbox.webhook_state. Only the worker changes it. WallTime{} is null. The row counts the deliveries in
@@ -148,11 +150,69 @@ struct Search {
 
     Try load = Try::retry; // what the pending or last load asks for: the newest untried keys, or the longest due
     bool may_find = true;
+    bool is_owed_load = false; // it has had only probes since the last load of the longest due
     WallTime began_at{};
     WallTime rests_until{};         // after it has found nothing
     WallTime::duration time_lost{}; // to failures, since the untried keys last had their turn
     WallTime turn_until{};
     std::vector<std::int64_t> promising{}; // keys, with the newest last. They may have been tried since
+};
+
+// The newest rows, except those of a tenant and type that keeps failing. The search takes them first, or they would
+// wait behind all the due rows of that tenant. This only orders the loads, so a mistake loses no event.
+class Bystanders {
+  public:
+    void got_row(const Delivery &delivery)
+    {
+        if (failures_.empty() || failures_[group_of(delivery)] == most_failures)
+            return;
+        if (rows_.size() == Search::depth)
+            rows_.erase(rows_.begin());
+        rows_.push_back({delivery.key, group_of(delivery)});
+    }
+    void succeeded(const Delivery &delivery)
+    {
+        if (!failures_.empty())
+            failures_[group_of(delivery)] = 0;
+        if (const auto row = std::ranges::find(rows_, delivery.key, &Row::key); row != rows_.end())
+            rows_.erase(row);
+    }
+    void failed(const Delivery &delivery)
+    {
+        failures_.resize(groups);
+        const std::size_t group = group_of(delivery);
+        if (failures_[group] < most_failures && ++failures_[group] == most_failures)
+            std::erase_if(rows_, [&](const Row &each) { return each.group == group; });
+    }
+    // These and the promising ones, with the most urgent last.
+    std::vector<std::int64_t> keys_before(const std::vector<std::int64_t> &promising) const
+    {
+        std::vector<std::int64_t> keys;
+        std::ranges::transform(rows_, std::back_inserter(keys), &Row::key);
+        keys.insert(keys.end(), promising.begin(), promising.end());
+        return keys;
+    }
+
+  private:
+    struct Row {
+        std::int64_t key;
+        std::size_t group;
+    };
+    static constexpr std::size_t groups = 1024;
+    static constexpr int most_failures = 3;
+    static std::size_t group_of(const Delivery &each) { return (each.origin.tenant + each.origin.type) % groups; }
+
+    std::vector<std::uint8_t> failures_; // in a row, of each group; empty until the first
+    std::vector<Row> rows_;
+};
+
+// How far an endpoint at its limit of rows has read its list in search of probes (scheduler_deferral.cpp).
+struct Scan {
+    std::vector<bool> keys = std::vector<bool>(1 << 22); // a Bloom filter of all that it has read
+    std::int64_t page = 0;
+    std::int64_t event = 0; // the last that it has read and left in that page
+    WallTime next_at{};
+    bool is_reading = false;
 };
 
 struct Endpoint {
@@ -168,6 +228,11 @@ struct Endpoint {
     FailurePolicy policy;
     ProbeHints hints;
     Search search;
+    Bystanders bystanders;
+    RetryPace due_pace;        // of the loads of the keys that are due longest
+    RetryPace search_pace;     // of those of the newest untried keys
+    std::int64_t max_rows = 0; // as the last success has set it
+    std::optional<Scan> scan;
     transport::Token newest_failed_request = 0;
     bool has_failure_notice = false; // and none of a recovery since
     relay::RateLimit rate{0};
@@ -217,6 +282,8 @@ struct Endpoint {
         ++state.next_page;
         ids_in_page = 0;
     }
+    bool is_at_max_rows() const { return state.backlog >= std::max(max_rows, config.usual_max_rows); }
+    std::vector<std::int64_t> preferred_keys() const { return bystanders.keys_before(search.promising); }
     bool all_in_memory() const { return state.backlog == std::ssize(queue); }
 };
 

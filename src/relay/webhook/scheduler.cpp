@@ -15,7 +15,9 @@ constexpr int logged_failures = 20;
 // A turn of the untried keys empties the queue, so quick failures must add up to this first.
 constexpr std::chrono::milliseconds shortest_turn{500};
 // Each new event may be an untried key, and a busy endpoint must not cause a query for each.
-constexpr std::chrono::seconds rest_after_search{1};
+constexpr std::chrono::milliseconds rest_after_search{250};
+// The search keeps up with events that fail as they arrive, because good ones may lie among them.
+constexpr std::chrono::seconds age_of_new_event{10};
 // A shorter one is probably a few bad events in a row, which keep their schedule.
 constexpr std::chrono::seconds shortest_real_outage{1};
 
@@ -63,12 +65,49 @@ bool changes_turn(Endpoint &endpoint, WallTime now)
 }
 
 // Older untried keys may belong to the run of bad events. Each key keeps its order.
-void put_newest_keys_first(std::vector<Delivery> &deliveries)
+void put_newest_keys_first(std::vector<Delivery> &deliveries, const std::vector<std::int64_t> &preferred)
 {
-    std::unordered_map<std::int64_t, std::int64_t> heads;
+    std::unordered_map<std::int64_t, std::pair<bool, std::int64_t>> ranks;
     for (const Delivery &each : deliveries)
-        heads.try_emplace(each.key, each.id);
-    std::ranges::sort(deliveries, {}, [&](const Delivery &each) { return std::pair(-heads.at(each.key), each.id); });
+        ranks.try_emplace(each.key, std::ranges::find(preferred, each.key) == preferred.end(), -each.id);
+    std::ranges::sort(deliveries, {}, [&](const Delivery &each) { return std::pair(ranks.at(each.key), each.id); });
+}
+
+// Of the kind of load that has filled the queue.
+auto &pace_of(auto &endpoint)
+{
+    return endpoint.search.load == Try::first ? endpoint.search_pace : endpoint.due_pace;
+}
+
+WallTime next_load(const Endpoint &endpoint, Try kind, WallTime now)
+{
+    if (endpoint.policy.is_backing_off())
+        return next_try(endpoint, kind, now);
+    return (kind == Try::first ? endpoint.search_pace : endpoint.due_pace).next_load(now);
+}
+
+// The search has ended a backoff, and goes on. Otherwise the failing keys would begin the next backoff, and only one
+// good event would pass each time.
+bool has_found_probe(const Endpoint &endpoint)
+{
+    return endpoint.search.load == Try::first && endpoint.search.is_owed_load && !endpoint.policy.is_backing_off();
+}
+
+WallTime next_search(const Endpoint &endpoint, WallTime now)
+{
+    const Search &search = endpoint.search;
+    const bool probes = endpoint.policy.is_backing_off();
+    if (!probes && now < search.turn_until)
+        return now;
+    const bool is_wanted = probes || has_found_probe(endpoint) || endpoint.due_pace.next_load(now) > now;
+    return is_wanted && search.may_find ? std::max(search.rests_until, next_load(endpoint, Try::first, now))
+                                        : WallTime::max();
+}
+
+bool slows_loads(const Endpoint &endpoint, const Delivery &failed, WallTime now)
+{
+    return failed.stored && !failed.dead &&
+           (endpoint.search.load == Try::retry || now - failed.queued_at > age_of_new_event);
 }
 
 void count_arrears(Endpoint &endpoint, std::int64_t delivered, WallTime now)
@@ -118,6 +157,8 @@ void Scheduler::configure(Config config, const State &state, WallTime now)
         endpoint.state.not_before = {}; // it was a wait for the old rate
     endpoint.logged_successes = std::max(endpoint.logged_successes, state.delivered);
     endpoint.read_page = endpoint.ids_in_page = 0;
+    endpoint.scan.reset();
+    endpoint.due_pace = endpoint.search_pace = {};
     endpoint.window = 1;
     evict(endpoint, std::nullopt);
     list(endpoint);
@@ -140,7 +181,7 @@ void Scheduler::loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime 
 {
     Endpoint &endpoint = endpoints_.at(id);
     if (endpoint.search.load == Try::first)
-        put_newest_keys_first(deliveries);
+        put_newest_keys_first(deliveries, endpoint.preferred_keys());
     for (Delivery &delivery : deliveries)
         put(endpoint, endpoint.queue.end(), std::move(delivery));
     if (Search &search = endpoint.search; search.load == Try::retry) {
@@ -265,8 +306,10 @@ void Scheduler::serve(Endpoint &endpoint, const Now &now)
 
 // Every key in memory has a request in flight, but the table or the list may have other keys.
 //
-// Keys are normally loaded in the order in which they became due. During a backoff the queue is empty, and each load is
-// one probe. The newest untried keys then take turns with that order, as they do after slow failures.
+// Keys are normally loaded in the order in which they became due. If too many of them fail, those loads rest, and the
+// search for the newest untried keys has the time. It has a pace of its own, for when it reaches old events that fail.
+// During a backoff the queue is empty, and each load is one probe. The two kinds then take turns, as they do after slow
+// failures.
 void Scheduler::await_table(Endpoint &endpoint, WallTime now)
 {
     if (endpoint.all_in_memory() || endpoint.load_at > now)
@@ -274,14 +317,14 @@ void Scheduler::await_table(Endpoint &endpoint, WallTime now)
     if (endpoint.all_in_memory())
         return;
     Search &search = endpoint.search;
-    WallTime search_at = now < search.turn_until ? now : WallTime::max();
-    if (endpoint.policy.is_backing_off())
-        search_at =
-            search.may_find ? std::max(search.rests_until, next_try(endpoint, Try::first, now)) : WallTime::max();
-    const WallTime retry_at = std::max(endpoint.load_at, next_try(endpoint, Try::retry, now));
+    const WallTime retry_at = std::max(endpoint.load_at, next_load(endpoint, Try::retry, now));
+    const WallTime search_at = next_search(endpoint, now);
+    const WallTime scan_at = await_scan(endpoint, now);
     if (std::min(search_at, retry_at) > now)
-        return set_timer(endpoint, std::min(search_at, retry_at));
-    search.load = search_at > now ? Try::retry : retry_at > now ? Try::first : endpoint.policy.turn();
+        return set_timer(endpoint, std::min({search_at, retry_at, scan_at}));
+    const Try turn = has_found_probe(endpoint) ? Try::first : endpoint.policy.turn();
+    search.load = search_at > now ? Try::retry : retry_at > now ? Try::first : turn;
+    search.is_owed_load = search.load == Try::retry || (search.is_owed_load && endpoint.policy.is_backing_off());
     search.began_at = now;
     if (!std::exchange(endpoint.needs_refill, true))
         needs_refill_.push_back(endpoint.config.id);
@@ -309,8 +352,12 @@ void Scheduler::note_success(Endpoint &endpoint, WallTime now)
 
 void Scheduler::succeed(Endpoint &endpoint, std::span<const Position> deliveries, WallTime now)
 {
+    raise_max_rows(endpoint);
     for (const Position &position : deliveries) {
         endpoint.hints.delivered(static_cast<std::uint64_t>(position->key));
+        endpoint.bystanders.succeeded(*position);
+        if (position->stored)
+            pace_of(endpoint).succeeded();
         if (const auto since =
                 position->first_failed_at == WallTime{} ? std::nullopt : apply_retry_success(endpoint, now))
             changes_.recovered.emplace_back(endpoint.config.id, *since);
@@ -333,6 +380,9 @@ void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
             return apply_transform_failure(endpoint, delivery, *kind, now);
         return apply_failure(endpoint, delivery, attempt.response, now);
     });
+    endpoint.bystanders.failed(delivery);
+    if (slows_loads(endpoint, delivery, now))
+        pace_of(endpoint).failed(now);
     attempt.message_id = delivery.content->message_id;
     attempt.event_type = delivery.content->event_type;
     if (delivery.dead) {
@@ -463,6 +513,8 @@ Changes Scheduler::take_changes()
         }
     for (const auto &[id, newest] : newest_rows)
         store_up_to(endpoints_.at(id), newest);
+    for (const Delivery &row : changes_.inserted)
+        endpoints_.at(row.webhook).bystanders.got_row(row);
     balance_pages();
     unrecorded_ = spilled_bytes_ = 0;
     return std::exchange(changes_, {});
@@ -478,9 +530,13 @@ const Endpoint &Scheduler::next_to_refill()
 int Scheduler::load_size(const Endpoint &endpoint) const
 {
     const Options &options = endpoint.config.options;
+    if (bytes_ >= soft_memory_limit)
+        return std::min(endpoint.window, options.max_queue());
+    if (endpoint.failures > 0 && (options.sends_batches() || endpoint.policy.is_backing_off()))
+        return std::min(endpoint.window * endpoint.probe_size, options.max_queue());
     const int rows_per_request = std::max(32, options.sends_batches() ? options.batch_events : 0);
-    const int rows = bytes_ >= soft_memory_limit ? 1 : endpoint.failures > 0 ? endpoint.probe_size : rows_per_request;
-    return std::min(endpoint.window * rows, options.max_queue());
+    const int rows = std::min(endpoint.window * rows_per_request, options.max_queue());
+    return options.sends_batches() ? rows : static_cast<int>(pace_of(endpoint).load_size(rows));
 }
 
 } // namespace outbox::webhook

@@ -3,8 +3,9 @@
 //
 // An endpoint's backlog is a list of event IDs, in pages. A delivery gets a row in the table only if it cannot leave
 // in its turn: it has failed, it waits behind others in the table, or it is a transform's result. Both are written
-// behind, so a delivery that succeeds before the next checkpoint is in neither. Every row is older than all that is
-// only in the list, so the order survives a crash. scheduler_deferral.cpp says when an event leaves the list.
+// behind, so a delivery that succeeds before the next checkpoint is in neither. Every row is older than all events
+// of its key that are only in the list, so the order survives a crash. scheduler_deferral.cpp says when an event leaves
+// the list.
 //
 // Half of the concurrent requests are shared by all. The other half is reserved for the first request of each healthy
 // endpoint, so that endpoints which hang cannot delay the others.
@@ -100,6 +101,8 @@ class Scheduler {
     // call this more often than catching_up() has said before the changes are written.
     const Endpoint &next_to_catch_up();
     void took_deferred(WebhookId id, bool has_more);
+    // For an endpoint at its limit of rows, instead of add(): the events that follow its scan, in the list's order.
+    void scanned(WebhookId id, std::vector<Delivery> events, bool is_end, WallTime now);
     // Reports events that the caller has removed, and has counted in the endpoint's state.
     void note_dropped(WebhookId id, std::int64_t events, const char *reason, WallTime now);
 
@@ -182,7 +185,9 @@ class Scheduler {
     // scheduler_deferral.cpp
     std::int64_t append_to_list(Endpoint &endpoint, std::int64_t event);
     void remove_from_list(Delivery &delivery);
+    static void raise_max_rows(Endpoint &endpoint);
     void look_further(Endpoint &endpoint);
+    WallTime await_scan(Endpoint &endpoint, WallTime now);
     void await_deferred(Endpoint &endpoint);
     void balance_pages();
 

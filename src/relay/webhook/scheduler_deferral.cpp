@@ -4,6 +4,10 @@
 // order holds. The list does not know the keys of its events, so an endpoint takes more than it can send in two cases,
 // and those get rows: when it has no key that it could send, and after a failure, when it searches for untried keys.
 //
+// In an outage, rows are of no use, so the endpoint makes only so many after its last success. But a large import that
+// fails looks the same. At that limit, the endpoint therefore scans the rest of its list, and gives rows to a few
+// probes. Each is the first event of its key in the list, so it overtakes only other keys. A success lifts the limit.
+//
 // An event that the options withhold is deferred too, and the endpoint is held: it takes none until the options change.
 #include "relay/webhook/scheduler.hpp"
 
@@ -11,13 +15,24 @@ namespace outbox::webhook {
 
 namespace {
 
-// Beyond so many, an endpoint makes further rows only while it has no request in flight.
-constexpr std::int64_t usual_max_rows = 100'000;
+// At the end of the list. It limits the rows for probes in a long outage.
+constexpr std::chrono::seconds rest_after_scan{5};
 constexpr int events_per_look = 5 * Scheduler::ids_per_page;
 constexpr int events_without_memory = 32;
 // Rows are slow to write, and a new event waits for those before it. Beyond so many in a checkpoint, events are
 // deferred.
 constexpr std::size_t max_new_rows = 100;
+
+// Returns whether the key is surely new. That of an unordered event is its ID, whose bits must be mixed.
+bool note_key(Scan &scan, std::int64_t key)
+{
+    const std::uint64_t hash = static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15;
+    const std::size_t one = (hash >> 42) % scan.keys.size();
+    const std::size_t other = (hash >> 20) % scan.keys.size();
+    const bool is_new = !scan.keys[one] || !scan.keys[other];
+    scan.keys[one] = scan.keys[other] = true;
+    return is_new;
+}
 
 } // namespace
 
@@ -32,16 +47,70 @@ int Scheduler::room(const Endpoint &endpoint) const
         if (queued == 0)
             return events_without_memory;
     }
-    const bool searches = endpoint.suspect_failure_at != WallTime{} && endpoint.state.backlog < usual_max_rows;
+    if (endpoint.is_at_max_rows())
+        return endpoint.scan && endpoint.scan->is_reading && endpoint.state.deferred > 0 ? events_per_look : 0;
+    // With many rows, only while the failures last, or the end of an outage would give the whole list rows.
+    const bool searches = endpoint.suspect_failure_at != WallTime{} &&
+                          (endpoint.state.backlog < endpoint.config.usual_max_rows || endpoint.failures > 0);
     return searches ? events_per_look : endpoint.wanted_events;
 }
 
 void Scheduler::look_further(Endpoint &endpoint)
 {
-    if (endpoint.state.backlog >= usual_max_rows && endpoint.requests > 0)
+    if (endpoint.state.backlog >= endpoint.config.usual_max_rows && endpoint.requests > 0)
         return;
     endpoint.wanted_events = events_per_look;
     await_deferred(endpoint);
+}
+
+// A success beside so many rows shows that others may lie anywhere in the list.
+void Scheduler::raise_max_rows(Endpoint &endpoint)
+{
+    const State &state = endpoint.state;
+    const bool has_many = state.backlog >= endpoint.config.usual_max_rows;
+    endpoint.max_rows = state.backlog + endpoint.config.usual_max_rows + (has_many ? state.deferred : 0);
+    endpoint.scan.reset();
+}
+
+// Returns when to call it again.
+WallTime Scheduler::await_scan(Endpoint &endpoint, WallTime now)
+{
+    if (!endpoint.is_at_max_rows() || endpoint.state.deferred == 0)
+        return WallTime::max();
+    Scan &scan = endpoint.scan ? *endpoint.scan : endpoint.scan.emplace();
+    if (now >= scan.next_at || scan.next_at > now + rest_after_scan) { // the clock may have been set back
+        scan.is_reading = true;
+        scan.next_at = now + rest_after_scan;
+        await_deferred(endpoint);
+    }
+    return scan.next_at;
+}
+
+// The probes are the promising events, and the last new key of each step.
+void Scheduler::scanned(WebhookId id, std::vector<Delivery> events, bool is_end, WallTime now)
+{
+    Endpoint &endpoint = endpoints_.at(id);
+    if (std::ranges::any_of(events, [](const Delivery &each) { return each.has_effect(Effect::truncate); }))
+        return raise_max_rows(endpoint); // no probe may overtake it, and it replaces the rows before it
+    Scan &scan = endpoint.scan.value();
+    scan.is_reading = !is_end;
+    std::unordered_set<const Delivery *> probes;
+    const Delivery *last_new = nullptr;
+    for (const Delivery &each : events) {
+        if (!note_key(scan, each.key))
+            continue;
+        last_new = &each;
+        if (endpoint.hints.is_promising(static_cast<std::uint64_t>(each.key), each.origin, endpoint.policy))
+            probes.insert(&each);
+    }
+    const std::int64_t read_page = endpoint.read_page;
+    for (Delivery &each : events) {
+        if (&each == last_new || probes.contains(&each))
+            add(std::move(each), now);
+        else
+            std::tie(scan.page, scan.event) = std::pair(each.page.value(), each.event);
+    }
+    endpoint.read_page = read_page;
 }
 
 bool Scheduler::hold_for(WebhookId id, const log::EventView &event, WallTime now)
@@ -69,6 +138,8 @@ bool Scheduler::admit(WebhookId id, const log::EventView &event, WallTime now)
     append_to_list(endpoint, event.id.value);
     spilled_bytes_ += sizeof(event.id.value);
     ++endpoint.state.deferred;
+    if (endpoint.is_at_max_rows())
+        list(endpoint); // for await_scan()
     await_deferred(endpoint);
     return false;
 }

@@ -5,6 +5,60 @@
 
 namespace outbox::webhook {
 
+namespace {
+
+// Starts behind the event `after` if the first page has it. The pages also have the IDs of deliveries in the queue,
+// which are passed over.
+std::vector<Delivery> read_list(const Endpoint &endpoint, std::int64_t next_page, std::int64_t after, int room)
+{
+    static pg::Query<std::int64_t, WallTime, std::string> select(R"sql(
+        SELECT page, queued_at, array_to_string(ids[coalesce(array_position(ids, $3), 0) + 1:], ' ') FROM outbox.webhook_deferred
+         WHERE webhook_id = $1 AND page >= $2 ORDER BY page LIMIT 1)sql");
+    const WebhookId id = endpoint.config.id;
+    std::vector<Delivery> events;
+    while (std::ssize(events) < room) {
+        const auto rows = select({id, next_page, std::exchange(after, 0)});
+        if (rows.empty())
+            break;
+        const auto &[page, queued_at, ids] = rows.front();
+        std::unordered_set<std::int64_t> queued;
+        for (const Delivery &each : endpoint.queue)
+            if (each.page == page)
+                queued.insert(each.event);
+        char *end = nullptr;
+        for (const char *next = ids.c_str(); *next != '\0' && std::ssize(events) < room; next = end)
+            if (const std::int64_t event = std::strtoll(next, &end, 10); !queued.contains(event))
+                events.push_back({.webhook = id, .event = event, .page = page, .queued_at = queued_at});
+        next_page = page + 1;
+    }
+    return events;
+}
+
+// Stops at the reader's limit, or at an event that holds the endpoint. Ends those that cannot be sent.
+std::vector<Delivery> remake_listed(Router &router, const Endpoint &endpoint, const std::vector<Delivery> &listed,
+                                    WallTime now)
+{
+    EventReader reader(listed);
+    std::vector<Delivery> deliveries;
+    for (const Delivery &each : listed) {
+        if (!reader.may_read(each.event))
+            break;
+        const log::EventView *event = reader.read(each.event);
+        if (event != nullptr && router.scheduler().hold_for(each.webhook, *event, now))
+            break;
+        if (auto delivery = event != nullptr ? router.remake(endpoint.config, *event) : std::nullopt) {
+            delivery->page = each.page;
+            delivery->queued_at = each.queued_at;
+            deliveries.push_back(std::move(*delivery));
+        } else {
+            router.scheduler().forget(each, event == nullptr, now);
+        }
+    }
+    return deliveries;
+}
+
+} // namespace
+
 void write_deferred(const Changes &changes)
 {
     static pg::Query<> erase(R"sql(
@@ -39,46 +93,21 @@ void write_deferred(const Changes &changes)
         record({webhook, ids});
 }
 
-// The pages also have the IDs of deliveries in the queue, which are passed over.
 bool load_deferred(Router &router, const Endpoint &endpoint, int room, WallTime now)
 {
-    static pg::Query<std::int64_t, WallTime, std::string> select(R"sql(
-        SELECT page, queued_at, array_to_string(ids, ' ') FROM outbox.webhook_deferred
-         WHERE webhook_id = $1 AND page >= $2 ORDER BY page LIMIT 1)sql");
-    Scheduler &scheduler = router.scheduler();
-    const WebhookId id = endpoint.config.id;
-    std::vector<Delivery> events;
-    for (std::int64_t next_page = endpoint.read_page; std::ssize(events) < room;) {
-        const auto rows = select({id, next_page});
-        if (rows.empty())
-            break;
-        const auto &[page, queued_at, ids] = rows.front();
-        std::unordered_set<std::int64_t> queued;
-        for (const Delivery &each : endpoint.queue)
-            if (each.page == page)
-                queued.insert(each.event);
-        char *end = nullptr;
-        for (const char *next = ids.c_str(); *next != '\0' && std::ssize(events) < room; next = end)
-            if (const std::int64_t event = std::strtoll(next, &end, 10); !queued.contains(event))
-                events.push_back({.webhook = id, .event = event, .page = page, .queued_at = queued_at});
-        next_page = page + 1;
-    }
-    EventReader reader(events);
-    for (const Delivery &each : events) {
-        if (!reader.may_read(each.event))
-            break;
-        const log::EventView *event = reader.read(each.event);
-        if (event != nullptr && scheduler.hold_for(id, *event, now))
-            break;
-        if (auto delivery = event != nullptr ? router.remake(endpoint.config, *event) : std::nullopt) {
-            delivery->page = each.page;
-            delivery->queued_at = each.queued_at;
-            scheduler.add(std::move(*delivery), now);
-        } else {
-            scheduler.forget(each, event == nullptr, now);
-        }
-    }
-    return !events.empty();
+    const std::vector<Delivery> listed = read_list(endpoint, endpoint.read_page, 0, room);
+    for (Delivery &delivery : remake_listed(router, endpoint, listed, now))
+        router.scheduler().add(std::move(delivery), now);
+    return !listed.empty();
+}
+
+void scan_deferred(Router &router, const Endpoint &endpoint, int room, WallTime now)
+{
+    const Scan &scan = endpoint.scan.value();
+    const std::vector<Delivery> listed = read_list(endpoint, std::max(scan.page, endpoint.read_page), scan.event, room);
+    std::vector<Delivery> events = remake_listed(router, endpoint, listed, now);
+    const bool is_end = std::ssize(listed) < room && events.size() == listed.size();
+    router.scheduler().scanned(endpoint.config.id, std::move(events), is_end, now);
 }
 
 bool is_in_list(WebhookId id, std::int64_t event)

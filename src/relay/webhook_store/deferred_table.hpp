@@ -14,6 +14,8 @@ void write_deferred(const Changes &changes);
 // Adds up to so many deferred events of the endpoint. Returns false if it has found none. Requires that the changes are
 // written.
 bool load_deferred(Router &router, const Endpoint &endpoint, int room, WallTime now);
+// The same for an endpoint at its limit of rows, which takes only a few of the events as probes.
+void scan_deferred(Router &router, const Endpoint &endpoint, int room, WallTime now);
 
 bool is_in_list(WebhookId id, std::int64_t event);
 

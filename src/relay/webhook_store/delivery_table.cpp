@@ -163,6 +163,7 @@ constexpr const char *select_list = R"sql(
 void refresh(Delivery &row, Delivery made, std::int64_t current_transform)
 {
     row.context = std::move(made.context);
+    row.origin = made.origin;
     if (row.made_by != 0 && (current_transform == 0 || row.made_by == current_transform))
         return;
     row.made_by = 0;
@@ -226,7 +227,8 @@ std::vector<Delivery> read_rows(const Config &config, DueQuery &select, const pg
 
 // $4 asks for untried keys. No index tells them from the others, so the search reads only the two ends of the due keys.
 // New events are at the recent end. A key that fails moves there too, which leaves an untried backlog at the other.
-// The promising keys in $6 go first. With $7, the search at the recent end takes its oldest keys.
+// The preferred keys in $6 go first, even for a retry, unless $8 asks for a probe. With $7, the search at the recent
+// end takes its oldest keys.
 std::string due_deliveries()
 {
     return std::string(R"sql(
@@ -239,7 +241,7 @@ std::string due_deliveries()
                              LATERAL (SELECT key_hash, attempts, next_attempt_at FROM outbox.webhook_delivery
                                        WHERE webhook_id = $1 AND key_hash BETWEEN key AND key AND NOT dead
                                        ORDER BY key_hash, id LIMIT 1) AS head
-                       WHERE $4 AND attempts = 0 AND next_attempt_at <= now() AND key_hash <> ALL ($2) ORDER BY place DESC)
+                       WHERE $4 AND (attempts = 0 OR NOT $8) AND next_attempt_at <= now() AND key_hash <> ALL ($2) ORDER BY place DESC)
                      UNION ALL
                      (SELECT key_hash FROM (TABLE heads ORDER BY next_attempt_at DESC LIMIT $5) AS newest WHERE $4 AND attempts = 0
                        ORDER BY CASE WHEN $7 THEN next_attempt_at END, next_attempt_at DESC)
@@ -321,7 +323,7 @@ void load_deliveries(Router &router)
     std::vector<Delivery> deliveries =
         read_rows(endpoint.config, select,
                   {id, in_memory, scheduler.load_size(endpoint), wants_untried, Search::depth,
-                   endpoint.search.promising, endpoint.policy.probes_oldest()});
+                   endpoint.preferred_keys(), endpoint.policy.probes_oldest(), endpoint.policy.is_backing_off()});
     if (!deliveries.empty()) {
         deliveries = with_events(router, endpoint.config, std::move(deliveries));
         if (endpoint.config.options.mirror)
