@@ -5,6 +5,7 @@
 
 #include <climits>
 #include <random>
+#include <ranges>
 #include <sstream>
 
 namespace outbox::webhook {
@@ -53,16 +54,15 @@ class Table {
         };
         const auto later = due_.upper_bound({now, INT64_MAX});
         if (wants_untried) {
-            std::vector<std::pair<int, std::int64_t>> order;
-            for (const std::int64_t key : endpoint.search.promising)
-                if (!rows_[key].empty())
-                    order.emplace(order.begin(), 0, key);
-            const auto promising = std::ssize(order);
-            for (auto next = std::reverse_iterator(later); next != due_.rend() && order.size() < Search::depth; ++next)
-                order.emplace_back(0, next->second);
+            for (const Ids preferred = endpoint.preferred_keys();
+                 const std::int64_t key : preferred | std::views::reverse)
+                if (keys.size() < limit && !rows_[key].empty() && head(key).next_attempt <= now &&
+                    (head(key).attempts == 0 || !endpoint.policy.is_backing_off()) && seen.insert(key).second)
+                    keys.push_back(key);
             if (endpoint.policy.probes_oldest())
-                std::reverse(order.begin() + promising, order.end());
-            collect(order.begin(), order.end(), SIZE_MAX);
+                collect(std::ranges::prev(later, Search::depth, due_.begin()), later, Search::depth);
+            else
+                collect(std::reverse_iterator(later), due_.rend(), Search::depth);
         }
         collect(due_.begin(), later, wants_untried ? Search::depth : SIZE_MAX);
         std::vector<Delivery> found;
@@ -102,6 +102,47 @@ class Table {
     std::map<std::pair<WallTime, std::int64_t>, std::int64_t> due_;
 };
 
+// What deferred_table.cpp does. An event's ID is its number plus 1.
+class List {
+  public:
+    void write(const Changes &changes, WallTime now)
+    {
+        for (const auto &[place, ids] : changes.removed)
+            for (const std::int64_t id : ids)
+                events_.erase(id);
+        for (const auto &[place, ids] : changes.appended)
+            for (const std::int64_t id : ids)
+                events_.try_emplace(events_.end(), id, place.second, now);
+    }
+
+    void load(Scheduler &scheduler, const std::function<Delivery(std::int64_t)> &make, WallTime now)
+    {
+        const Endpoint &endpoint = scheduler.next_to_catch_up();
+        const int room = scheduler.room(endpoint);
+        const bool scans = room > 0 && endpoint.is_at_max_rows();
+        std::set<std::int64_t> queued;
+        for (const Delivery &each : endpoint.queue)
+            queued.insert(each.event);
+        std::vector<Delivery> found;
+        for (auto next = events_.upper_bound(scans ? endpoint.scan->event : 0);
+             next != events_.end() && std::ssize(found) < room; ++next)
+            if (!queued.contains(next->first)) {
+                Delivery &delivery = found.emplace_back(make(next->first - 1));
+                delivery.event = next->first;
+                std::tie(delivery.page, delivery.queued_at) = next->second;
+            }
+        if (scans)
+            scheduler.scanned(1, found, std::ssize(found) < room, now);
+        else
+            for (Delivery &each : found)
+                scheduler.add(std::move(each), now);
+        scheduler.took_deferred(1, true);
+    }
+
+  private:
+    std::map<std::int64_t, std::pair<std::int64_t, WallTime>> events_; // with their page and its time
+};
+
 // The parameter says whether the webhook sends batches. The body of an event is its number, from 0.
 class WebhookOutage : public testing::TestWithParam<bool>, public transport::HttpClient {
   protected:
@@ -129,14 +170,49 @@ class WebhookOutage : public testing::TestWithParam<bool>, public transport::Htt
     void emit(int keys, int first_key = 0, Origin origin = {})
     {
         for (int key = first_key; key < first_key + keys; ++key) {
-            scheduler_->add({.webhook = 1,
-                             .key = key,
-                             .content = std::make_shared<Content>(Content{.body = std::to_string(keys_.size())}),
-                             .awaits_transform = config_.options.has_transform(),
-                             .origin = origin},
-                            now_);
             keys_.push_back(key);
+            origins_.push_back(origin);
+            scheduler_->add(delivery_of(std::ssize(keys_) - 1), now_);
         }
+    }
+
+    // Like emit(), but as the router does it, so that events can wait in the list.
+    void write(int keys, int first_key, std::string_view tenant)
+    {
+        const Origin origin = Origin::of(tenant, "t");
+        for (int key = first_key; key < first_key + keys; ++key) {
+            keys_.push_back(key);
+            origins_.push_back(origin);
+            if (!scheduler_->admit(1, {.id = {std::ssize(keys_)}}, now_))
+                continue;
+            Delivery delivery = delivery_of(std::ssize(keys_) - 1);
+            delivery.event = std::ssize(keys_);
+            scheduler_->add(std::move(delivery), now_);
+        }
+    }
+
+    // Another tenant writes 20 events a second, each with a new key. Returns the number of requests.
+    int run_beside_others(
+        std::chrono::seconds duration, std::string_view tenant = "other",
+        const std::function<void()> &each_step = [] {})
+    {
+        int requests = 0;
+        for (int step = 0; step < duration / 50ms; ++step) {
+            const int key = first_good_key + static_cast<int>(keys_.size());
+            write(1, key, tenant);
+            awaited_[key] = now_;
+            each_step();
+            requests += run(50ms);
+        }
+        return requests;
+    }
+
+    // Of the events of run_beside_others() since the last call, in seconds.
+    double longest_wait()
+    {
+        for (const auto &[key, since] : std::exchange(awaited_, {}))
+            longest_wait_ = std::max(longest_wait_, now_ - since);
+        return std::chrono::duration<double>(std::exchange(longest_wait_, {})).count();
     }
 
     void fail_keys_below(std::int64_t key, int status = 500, std::chrono::milliseconds duration = 1ms)
@@ -155,13 +231,18 @@ class WebhookOutage : public testing::TestWithParam<bool>, public transport::Htt
             scheduler_->dispatch(now);
             if (now_ >= scheduler_->next_transform())
                 transform();
-            table_.write(scheduler_->take_changes(), now_);
+            Changes changes = scheduler_->take_changes();
+            list_.write(changes, now_);
+            table_.write(std::move(changes), now_);
             if (scheduler_->wants_load())
                 table_.load(*scheduler_, now_);
+            if (scheduler_->catching_up() > 0)
+                list_.load(
+                    *scheduler_, [&](std::int64_t event) { return delivery_of(event); }, now_);
             scheduler_->dispatch(now);
             const WallTime next =
                 std::min({end, scheduler_->next_deadline(), responses_.empty() ? end : responses_.begin()->first});
-            now_ = scheduler_->wants_load() ? now_ + 5ms : std::max(next, now_ + 1us);
+            now_ = scheduler_->wants_load() || scheduler_->catching_up() > 0 ? now_ + 5ms : std::max(next, now_ + 1us);
         }
         return tries_;
     }
@@ -187,6 +268,7 @@ class WebhookOutage : public testing::TestWithParam<bool>, public transport::Htt
         EXPECT_EQ(state().delivered, std::ssize(keys_));
     }
 
+    static constexpr int first_good_key = 1'000'000;
     webhook::Config config_{.id = 1, .key = "secret"};
     WallTime now_{1000h};
     std::chrono::milliseconds time_of_success_{1};
@@ -196,6 +278,23 @@ class WebhookOutage : public testing::TestWithParam<bool>, public transport::Htt
     std::unique_ptr<Scheduler> scheduler_;
 
   private:
+    Delivery delivery_of(std::int64_t event) const
+    {
+        return {.webhook = 1,
+                .key = keys_[event],
+                .content = std::make_shared<Content>(Content{.body = std::to_string(event)}),
+                .awaits_transform = config_.options.has_transform(),
+                .origin = origins_[event]};
+    }
+
+    // A lone key that fails three times, before any retry has succeeded, looks like a bad event.
+    bool is_unlucky()
+    {
+        const bool may_look_bad = !policy().has_recovered_lately(now_) && !policy().is_outage() &&
+                                  scheduler_->endpoints().at(1).failures >= 2;
+        return random_() % 100 < unlucky_percent_ && !may_look_bad;
+    }
+
     void transform()
     {
         relay::TransformResults results;
@@ -217,10 +316,13 @@ class WebhookOutage : public testing::TestWithParam<bool>, public transport::Htt
             events.push_back(event);
         HttpResponse response = failure_;
         if (std::ranges::all_of(events, [&](std::int64_t event) { return keys_[event] >= bad_keys_; }) &&
-            random_() % 100 >= unlucky_percent_) {
+            !is_unlucky()) {
             response = {.status = 200, .duration = time_of_success_};
-            for (const std::int64_t event : events)
+            for (const std::int64_t event : events) {
                 EXPECT_LE(std::exchange(last_of_key_[keys_[event]], event), event);
+                if (const auto awaited = awaited_.extract(keys_[event]))
+                    longest_wait_ = std::max(longest_wait_, now_ - awaited.mapped());
+            }
         }
         response.token = token;
         responses_.emplace(now_ + response.duration, response);
@@ -239,7 +341,11 @@ class WebhookOutage : public testing::TestWithParam<bool>, public transport::Htt
 
     stats::LaneCounts counts_{};
     Table table_;
-    Ids keys_; // of each event
+    List list_;
+    Ids keys_; // these two: of each event
+    std::vector<Origin> origins_;
+    std::map<std::int64_t, WallTime> awaited_; // by their key
+    WallTime::duration longest_wait_{};
     std::map<std::int64_t, std::int64_t> last_of_key_;
     std::multimap<WallTime, HttpResponse> responses_;
     std::int64_t bad_keys_ = 0;
@@ -455,6 +561,89 @@ TEST_P(WebhookOutage, OneBadEventDiesAloneAndTheWebhookIsNotFailing)
     EXPECT_EQ(state().dead, 1);
 }
 
+// The rows of faults/large_failures.py, with fewer events, a lower limit of rows, and batches of the default size.
+class WebhookImport : public WebhookOutage {
+  protected:
+    WebhookImport()
+    {
+        config_.options.batch_events = Options{}.batch_events;
+        config_.usual_max_rows = 4000;
+        restart();
+        fail_keys_below(first_good_key);
+    }
+};
+
+TEST_P(WebhookImport, AFailedImportDelaysNoOtherEventAndIsRetriedSlowly)
+{
+    write(6000, 0, "importer");
+    run_beside_others(12s);
+    EXPECT_LT(longest_wait(), 10);
+    for (const char *tenant : {"other", "importer"}) {
+        EXPECT_LT(run_beside_others(6s, tenant) / 6, GetParam() ? 400 : 200) << "requests a second";
+        EXPECT_LT(longest_wait(), 3) << tenant;
+    }
+}
+
+TEST_P(WebhookImport, NorDoesItDelayTheRetryOfAnotherTenant)
+{
+    write(3000, 0, "importer");
+    run_beside_others(2s);
+    unlucky_percent_ = 10;
+    run_beside_others(3s);
+    unlucky_percent_ = 0;
+    run_beside_others(12s);
+    EXPECT_LT(longest_wait(), 10);
+}
+
+TEST_P(WebhookImport, NorDoesAnImportOfManyTransactions)
+{
+    int keys = 0;
+    run_beside_others(6s, "other", [&] { write(25, std::exchange(keys, keys + 25), "importer"); });
+    EXPECT_LT(longest_wait(), 3);
+}
+
+TEST_P(WebhookImport, NewEventsAreNotHeldToThePaceOfTheFailingOnesAmongThem)
+{
+    int keys = 0;
+    run_beside_others(15s, "", [&] { write(4, std::exchange(keys, keys + 4), ""); });
+    EXPECT_LT(longest_wait(), 3);
+}
+
+TEST_P(WebhookImport, RowsThatFailSlowlyDelayNoOtherEvent)
+{
+    int keys = 0;
+    for (const auto duration : {1000ms, 25ms}) {
+        fail_keys_below(first_good_key, 500, duration);
+        write(200, std::exchange(keys, keys + 200), "importer");
+        run_beside_others(20s);
+        EXPECT_LT(longest_wait(), 10) << duration.count();
+    }
+}
+
+TEST_P(WebhookImport, EventsBehindFailingRowsDelayNoOtherAndArriveInOrder)
+{
+    for (int round = 0; round < 30; ++round)
+        write(200, 0, "");
+    run_beside_others(12s, "");
+    EXPECT_LT(longest_wait(), 10);
+    fail_keys_below(0);
+    run(6min);
+    EXPECT_EQ(state().delivered, 6240);
+}
+
+TEST_P(WebhookImport, AnOutageLeavesTheBacklogInTheListAndNoProbeOvertakesItsKey)
+{
+    fail_keys_below(all);
+    write(6000, 0, "");
+    for (int minute = 0; minute < 10; ++minute, run(1min))
+        write(20, 5990 + minute, "");
+    EXPECT_LT(state().backlog, 5100);
+    fail_keys_below(0);
+    run(90s);
+    EXPECT_EQ(state().delivered, 6200);
+}
+
+INSTANTIATE_TEST_SUITE_P(Batches, WebhookImport, testing::Bool());
 INSTANTIATE_TEST_SUITE_P(Batches, WebhookOutage, testing::Bool());
 
 } // namespace

@@ -76,6 +76,21 @@ def test_a_blocked_key_holds_up_no_other_whatever_max_backlog(pg, receiver):
     assert pg.value("SELECT count(body) FROM outbox.webhook_delivery") == 0
 
 
+@pytest.mark.long
+def test_an_outage_stops_at_the_limit_of_rows_and_a_probe_that_succeeds_lifts_it(pg, receiver):
+    receiver.answer = lambda request: 500
+    create_webhook(pg, receiver, "a")
+    pause(pg, "a")
+    emit(pg, 1, 110_000)
+    emit(pg, 4, 1000)       # the probes must take the first events of these keys, not the newest
+    wait_webhook(pg, "a", "backlog = 114000", 60)
+    resume(pg)
+    wait_until(lambda: any(request.json["entity_id"] != "1" for request in receiver.requests), 60, "a probe is sent")
+    assert stored(pg) < 102_000
+    receiver.answer = lambda request: 500 if request.json["entity_id"] == "1" else 200
+    assert first_arrivals(receiver.wait(3000, timeout=90)) == {key: list(range(1, 1001)) for key in "234"}
+
+
 def test_pulled_rows_are_not_dropped(pg, receiver, make_server):
     source = sources.open_source(make_server())
     sources.prepare(pg, source)
