@@ -87,13 +87,11 @@ bool add_neglected_retries(const LanePosition &position, pg::Time due_before, pg
     return true;
 }
 
-// For a lane that has no worker or client. During a backoff, a retry may be long overdue, and only wait for its probe.
+// For a lane that has no worker or client. While others keep failing, a retry may be long overdue, and only wait its
+// turn.
 bool add_abandoned_retries(const LanePosition &position, LaneReport &report)
 {
-    const LaneStats &shown = report.shown;
-    const bool backs_off = shown.routes[0].policy.is_backing_off();
-    return add_neglected_retries(position, wall_now(), backs_off ? from_timestamp(shown.last_error_at) : pg::Time{},
-                                 report.backlog);
+    return add_neglected_retries(position, wall_now(), from_timestamp(report.shown.last_error_at), report.backlog);
 }
 
 // Between two batches, a lane with a consumer has no process. Whether clients still come shows only in the time of
