@@ -60,6 +60,8 @@ class BatchReader {
   private:
     void update_summary();
     void reconsider_failures();
+    // Parked events keep failing, so none is read now.
+    bool rests() const { return batch_.failures.pace.next_load(now_) > now_; }
     std::int64_t room_to_park();
     bool read_probe();
     void read_in_order();
@@ -93,8 +95,6 @@ class BatchReader {
     FailurePolicy &policy_ = batch_.failures.policy;
     TryOrder &order_ = batch_.failures.order;
     const relay::WallTime now_ = batch_.read_at;
-    // Parked events keep failing, so none is read now.
-    const bool rests_ = batch_.failures.pace.next_load(now_) > now_;
     std::size_t bytes_ = 0;
     std::unordered_set<std::string_view> event_ids_;
     std::set<log::EventId> retries_;
@@ -134,6 +134,7 @@ std::int64_t BatchReader::room_to_park()
 void BatchReader::reconsider_failures()
 {
     order_ = {};
+    batch_.failures.pace = {};
     if (policy_.failing_since() == relay::WallTime{})
         return;
     if (relay::has_requested_retry(relay_.relay_id))
@@ -160,7 +161,7 @@ void BatchReader::note_next_due(relay::WallTime next_probe)
 {
     const auto steady = [&](relay::WallTime time) { return Clock::now() + (time - now_); };
     summary_.none_due_until =
-        rests_ ? steady(batch_.failures.pace.next_load(now_)) : next_due(relay_, batch_.lane, now_);
+        rests() ? steady(batch_.failures.pace.next_load(now_)) : next_due(relay_, batch_.lane, now_);
     if (next_probe != relay::WallTime::max())
         summary_.none_due_until = std::min<Clock::time_point>(summary_.none_due_until, steady(next_probe));
 }
@@ -194,7 +195,7 @@ bool BatchReader::read_other_tenants(std::optional<Try> kind)
 {
     FailingTenants &tenants = batch_.failures.tenants;
     const std::vector<int> failing = tenants.list();
-    if (failing.empty() || rests_)
+    if (failing.empty() || rests())
         return false;
     const auto due_at = read_due({kind, {std::min(tenants.others_due_from, now_), now_}}, failing);
     if (!kind && !due_at)
@@ -240,14 +241,14 @@ bool BatchReader::leap()
 // Returns whether any parked event is due.
 bool BatchReader::read_kind(Try kind)
 {
-    return !rests_ &&
+    return !rests() &&
            order_.find(kind, policy_, now_, [&](const TryOrder::Search &search) { return read_due(search); });
 }
 
 // Returns when the first of the events became due, if there is any.
 std::optional<relay::WallTime> BatchReader::read_due(const TryOrder::Search &search, const std::vector<int> &left_out)
 {
-    if (rests_)
+    if (rests())
         return std::nullopt;
     const std::vector<relay::ParkedRow> due =
         load_due(relay_, batch_.lane, search, batch_.failures.pace.load_size(limits_.events - batch_.deliveries.size()),

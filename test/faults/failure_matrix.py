@@ -13,7 +13,7 @@ from functools import partial
 
 import pytest
 
-from harness.breakable import KINDS, OTHER, BatchWebhook, Inbox, Kafka, RabbitMQ, Redis, Webhook
+from harness.breakable import KINDS, NAME, OTHER, BatchWebhook, Inbox, Kafka, RabbitMQ, Redis, Webhook
 from harness.lockstep import DISTURBANCES
 from harness.situations import (DAY, HOUR, MINUTE, alter, assert_no_faults, expect_health, expect_order, health, keys,
                                 require_arrival, run_situation, wait_first_failure, within)
@@ -157,7 +157,7 @@ def an_outage_beyond_ttl_and_retention(world, it):
 
 
 def a_failed_import_beyond_max_parked(world, it):
-    """large_failures.py has its real size. Most of these rows are only on disk, whole keys as well as the ends of keys."""
+    """large_failures.py has its real size. Most of these events are only on disk, whole keys as well as the ends of keys."""
     alter(it, max_parked=40)
     it.doomed_by = "tenant"
     it.emit(keys("doomed", 1500) + keys("doomed", 5) * 100)

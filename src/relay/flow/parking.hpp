@@ -33,6 +33,8 @@ struct ParkingRules {
     std::chrono::seconds unroutable_ttl{172'800};
     bool dead_blocks = false; // a dead event keeps its key waiting
     bool operator==(const ParkingRules &) const = default;
+    // With fewer, the rows on disk would take too long to get their turns.
+    std::size_t max_entries() const { return std::max<std::size_t>(max_parked, 1000); }
     AttemptLimit attempt_limit() const { return {max_attempts}; }
 };
 
@@ -139,7 +141,7 @@ class Parking {
     // Takes the oldest rows of a key in their order, or one row without a key. Then the key needs end_rows().
     void take_from_disk(const ParkedRow &row, WallTime now);
     void end_rows(std::uint64_t key, bool has_more);
-    bool must_shed() const { return entries_.size() > std::max(rules_.max_parked, kept_by_shed_); }
+    bool must_shed() const { return entries_.size() > std::max(rules_.max_entries(), kept_by_shed_); }
     // Then leaves some entries to the disk. Their changes must have been written.
     void shed(const Claims &claims);
 

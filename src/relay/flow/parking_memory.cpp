@@ -76,7 +76,7 @@ void Parking::shed(const Claims &claims)
 {
     if (!must_shed())
         return;
-    const std::size_t target = rules_.max_parked - rules_.max_parked / 10;
+    const std::size_t target = rules_.max_entries() - rules_.max_entries() / 10;
     std::vector<log::EventId> followers;
     std::vector<std::pair<std::uint64_t, log::EventId>> heads;
     for (auto each = entries_.rbegin(); each != entries_.rend() && entries_.size() - followers.size() > target; ++each)

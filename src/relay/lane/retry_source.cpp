@@ -20,7 +20,7 @@ constexpr std::size_t rows_per_walk = 5000;
 // The most entries that come from the disk at once.
 std::size_t RetrySource::page_size() const
 {
-    return std::clamp<std::size_t>(lane_.config.parking.max_parked / 10, 1, 1000);
+    return std::min<std::size_t>(lane_.config.parking.max_entries() / 10, 1000);
 }
 
 // Of more than max_parked rows, it takes the oldest, and those that have claims. The walk then begins with the newest,
@@ -34,7 +34,7 @@ void RetrySource::load_entries(Parking &parking, bool retries_now)
             row.next_attempt = wall_now();
         if (lane_of(row.key, row.id, lane_.config.lanes) == lane_.identity.lane)
             parking.restore(row);
-        if (parking.entries() == lane_.config.parking.max_parked)
+        if (parking.entries() == lane_.config.parking.max_entries())
             last = row.id;
         return !last;
     });
@@ -50,7 +50,7 @@ void RetrySource::load_entries(Parking &parking, bool retries_now)
         parking.restore(row);
     parking.note_rows_on_disk(rest / lane_.config.lanes);
     walked_to_ = id_before_newest(relay_id, page_size());
-    walk_at_ = {};
+    walked_at_ = {};
     evictions_before_walk_.reset();
 }
 
@@ -122,7 +122,7 @@ bool RetrySource::read(std::size_t room)
 }
 
 // Goes through the table a page at a time, again and again, and adds the rows that have no entry. Each row thus gets
-// its retries, and a repair drains them all. That is quick only while there is room for them.
+// its retries, and a repair drains them all.
 void RetrySource::walk(std::set<std::uint64_t> &keys, std::vector<log::EventId> &ids)
 {
     Parking &parking = ledger_.parking();
@@ -139,14 +139,24 @@ void RetrySource::walk(std::set<std::uint64_t> &keys, std::vector<log::EventId> 
         else if (!parking.knows(id, key))
             keys.insert(*key);
     }
-    const bool has_room = 2 * parking.entries() < lane_.config.parking.max_parked;
-    walk_at_ = Clock::now() + (has_room && keys.size() + ids.size() > 0 ? 0s : walk_interval);
+    has_walk_found_rows_ = keys.size() + ids.size() > 0;
+    walked_at_ = Clock::now();
     if (row != rows.end() || rows.size() == rows_per_walk)
         return;
     if (evictions_before_walk_ == parking.evictions())
         parking.note_all_in_memory();
     evictions_before_walk_ = parking.evictions();
     walked_to_ = {};
+}
+
+// The walk is quick only while it finds rows, and there is room for them.
+RetrySource::Time RetrySource::next_walk() const
+{
+    const Parking &parking = ledger_.parking();
+    if (!parking.has_rows_on_disk())
+        return Time::max();
+    const bool has_room = 2 * parking.entries() < lane_.config.parking.max_entries();
+    return walked_at_ + (has_room && has_walk_found_rows_ ? 0s : walk_interval);
 }
 
 void RetrySource::swap_entries()
@@ -157,7 +167,7 @@ void RetrySource::swap_entries()
         require_extension(lane_.identity);
         std::set<std::uint64_t> keys;
         std::vector<log::EventId> ids;
-        if (parking.has_rows_on_disk() && walk_at_ <= Clock::now())
+        if (next_walk() <= Clock::now())
             walk(keys, ids);
         const std::set<std::uint64_t> &wanted = parking.wanted_keys();
         const std::size_t wanted_keys = std::min(wanted.size(), rows_per_walk);
@@ -181,7 +191,7 @@ RetrySource::Time RetrySource::next_swap() const
     const Parking &parking = ledger_.parking();
     if (!parking.wanted_keys().empty() || parking.must_shed())
         return {};
-    return parking.has_rows_on_disk() ? walk_at_ : Time::max();
+    return next_walk();
 }
 
 void RetrySource::expire(const Now &now)

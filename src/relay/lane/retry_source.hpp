@@ -35,6 +35,7 @@ class RetrySource {
   private:
     std::size_t page_size() const;
     void load_entries(Parking &parking, bool retries_now);
+    Time next_walk() const;
     void walk(std::set<std::uint64_t> &keys, std::vector<log::EventId> &ids);
 
     LaneContext &lane_;
@@ -43,7 +44,8 @@ class RetrySource {
     const log::WindowReader &reader_;
     Time read_after_{};
     Time expire_at_{};
-    Time walk_at_{};
+    Time walked_at_{};
+    bool has_walk_found_rows_ = false;
     log::EventId walked_to_;
     std::optional<std::uint64_t> evictions_before_walk_; // empty: this pass has met a row without an entry
     bool is_loaded_ = false;
