@@ -532,7 +532,9 @@ int Scheduler::load_size(const Endpoint &endpoint) const
     const Options &options = endpoint.config.options;
     if (bytes_ >= soft_memory_limit)
         return std::min(endpoint.window, options.max_queue());
-    if (endpoint.failures > 0 && (options.sends_batches() || endpoint.policy.is_backing_off()))
+    // A pause empties the queue, so in a larger load the oldest event would be the only one that is ever tried.
+    const bool pauses = endpoint.policy.is_backing_off() || endpoint.state.not_before > endpoint.policy.succeeded_at();
+    if (endpoint.failures > 0 && (options.sends_batches() || pauses))
         return std::min(endpoint.window * endpoint.probe_size, options.max_queue());
     const int rows_per_request = std::max(32, options.sends_batches() ? options.batch_events : 0);
     const int rows = std::min(endpoint.window * rows_per_request, options.max_queue());
