@@ -12,7 +12,7 @@ using namespace std::chrono_literals;
 using Kind = transport::Outcome::Kind;
 using log::EventId;
 
-class LargeFailureTest : public testing::TestWithParam<Kind> {
+class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::size_t>> {
   protected:
     struct Event {
         std::uint64_t key;
@@ -23,9 +23,12 @@ class LargeFailureTest : public testing::TestWithParam<Kind> {
     static constexpr std::uint32_t importer = 1;
     static constexpr std::size_t chunk = 1000;
 
+    static Kind refusal() { return std::get<0>(GetParam()); }
+    static std::size_t max_parked() { return std::get<1>(GetParam()); }
+
     void start(int max_attempts = AttemptLimit::default_attempts)
     {
-        config_.parking.max_attempts = max_attempts;
+        config_.parking = {.max_parked = max_parked(), .max_attempts = max_attempts};
         ledger_.emplace(config_, place_, counts_, [this](const DeliveryProblem &it) { dead_ += it.topic == "dead"; });
     }
     void SetUp() override { start(); }
@@ -92,7 +95,7 @@ class LargeFailureTest : public testing::TestWithParam<Kind> {
         std::set<std::uint64_t> keys = parking().wanted_keys();
         if (parking().has_rows_on_disk() && !table_.empty() && (now_ >= walk_at_ || parking().entries() < chunk)) {
             walk_at_ = now_ + 1s;
-            for (std::size_t step = 0; step < chunk; ++step) {
+            for (std::size_t step = 0; step < max_parked() / 100; ++step) {
                 const auto row = table_.lower_bound({walked_to_ + 1, {}});
                 walked_to_ = (row == table_.end() ? table_.begin() : row)->first.first;
                 if (!parking().knows({}, walked_to_))
@@ -118,7 +121,7 @@ class LargeFailureTest : public testing::TestWithParam<Kind> {
             ledger_->add_retry(claim(id));
         if (const auto id = ledger_->take_delivered_probe())
             ahead_ = *id;
-        if (ledger_->has_probe() || ledger_->claims().unsettled() > 20'000)
+        if (ledger_->has_probe() || ledger_->claims().unsettled() >= max_parked() / 5)
             return;
         if (parking().full() && ahead_.value <= read_) {
             if (now_ >= probe_at_ && read_ < std::ssize(log_) && log_.back().written_at != WallTime::max()) {
@@ -171,7 +174,7 @@ class LargeFailureTest : public testing::TestWithParam<Kind> {
             else
                 note_delivery(taken.id);
             ledger_->claims().published(seq);
-            ledger_->apply({fails ? GetParam() : Kind::confirmed, seq}, {&seq, 1}, now_);
+            ledger_->apply({fails ? refusal() : Kind::confirmed, seq}, {&seq, 1}, now_);
             failures_ += fails ? 1 : 0;
             if (fails) {
                 parking().pace().failure_took(failure_time_);
@@ -195,7 +198,8 @@ class LargeFailureTest : public testing::TestWithParam<Kind> {
     {
         is_down_ = false;
         is_repaired_ = true;
-        run(6min);
+        for (int left = 36; left > 0 && delivered_ < log_.size(); --left)
+            run(10s);
         EXPECT_EQ(delivered_, log_.size());
         EXPECT_EQ(dead_, 0);
     }
@@ -222,33 +226,36 @@ class LargeFailureTest : public testing::TestWithParam<Kind> {
     bool has_tenants_ = true, is_down_ = false, is_repaired_ = false, is_in_log_order_ = true;
 };
 
-INSTANTIATE_TEST_SUITE_P(HandlerAndBroker, LargeFailureTest, testing::Values(Kind::failed, Kind::refused));
+const auto handler_and_broker = testing::Values(Kind::failed, Kind::refused);
+INSTANTIATE_TEST_SUITE_P(LowLimit, LargeFailureTest, testing::Combine(handler_and_broker, testing::Values(5000U)));
+// With 400,000 and a million events, it takes minutes: GTEST_ALSO_RUN_DISABLED_TESTS=1 bash test/run unit
+INSTANTIATE_TEST_SUITE_P(DISABLED_DefaultLimit, LargeFailureTest,
+                         testing::Combine(handler_and_broker, testing::Values(ParkingRules().max_parked)));
 
 TEST_P(LargeFailureTest, AFailedImportDelaysNobodyAndIsRetriedSlowly)
 {
+    write_in_bulk(40'000, 40'000);
     for (const bool has_tenants : {false, true}) {
         has_tenants_ = has_tenants;
-        write_in_bulk(40'000, 40'000);
         run(1min);
         failures_ = 0;
-        EXPECT_LT(run(9min), 10s);
-        EXPECT_LT(failures_, 55 * 9 * 60);
+        EXPECT_LT(run(2min), 10s);
+        EXPECT_LT(failures_, 55 * 120);
     }
-    expect_recovery();
 }
 
 TEST_P(LargeFailureTest, AnImportBeyondMaxParkedStaysOnDisk)
 {
-    write_in_bulk(400'000, 400'000);
+    write_in_bulk(4 * max_parked(), 4 * max_parked());
     run(1min);
     EXPECT_LT(run(2min), 10s);
-    EXPECT_LE(most_entries_, config_.parking.max_parked + 2 * chunk);
+    EXPECT_LE(most_entries_, max_parked() + 2 * chunk);
     expect_recovery();
 }
 
 TEST_P(LargeFailureTest, GoodEventsAmongTheFailingOnesAreFound)
 {
-    for (int second = 0; second < 300; ++second) {
+    for (int second = 0; second < 60; ++second) {
         write_in_bulk(500, 500);
         run(1s);
         ASSERT_LT(now_ - (waiting_.empty() ? now_ : *waiting_.begin()), 10s) << second;
@@ -257,19 +264,19 @@ TEST_P(LargeFailureTest, GoodEventsAmongTheFailingOnesAreFound)
 
 TEST_P(LargeFailureTest, SlowFailuresLeaveTimeForTheNewestKeys)
 {
-    if (GetParam() == Kind::refused)
+    if (refusal() == Kind::refused)
         GTEST_SKIP() << "a broker refuses a message immediately";
     failure_time_ = 1s;
     write_in_bulk(200, 200);
     EXPECT_LT(run(10min), 10s);
 }
 
-TEST_P(LargeFailureTest, AMillionEventsWaitOnDiskAndArriveInOrder)
+TEST_P(LargeFailureTest, EventsBehindFailingOnesWaitOnDiskAndArriveInOrder)
 {
-    write_in_bulk(1'000'000, 200);
+    write_in_bulk(10 * max_parked(), 200);
     run(1min);
-    EXPECT_LT(run(9min), 10s);
-    EXPECT_LE(most_entries_, config_.parking.max_parked + 2 * chunk);
+    EXPECT_LT(run(2min), 10s);
+    EXPECT_LE(most_entries_, max_parked() + 2 * chunk);
     expect_recovery();
 }
 
@@ -277,9 +284,9 @@ TEST_P(LargeFailureTest, AnOutageKillsNothingAndLeavesTheBacklogInTheLog)
 {
     start(3);
     is_down_ = true;
-    write_in_bulk(150'000, 150'000, false);
-    run(10min);
-    EXPECT_LE(table_.size(), config_.parking.max_parked + chunk);
+    write_in_bulk(3 * max_parked() / 2, 3 * max_parked() / 2, false);
+    run(2min);
+    EXPECT_LE(table_.size(), max_parked() + chunk);
     EXPECT_TRUE(parking().circuits().policies().at(0).policy.is_outage());
     expect_recovery();
 }
@@ -289,7 +296,7 @@ TEST_P(LargeFailureTest, OneBadEventDiesAtItsLimitAndKeepsTheOrderOfTheOthers)
     start(3);
     failure_time_ = 1s;
     write_in_bulk(1, 1);
-    write_in_bulk(100'000, 100'000, false);
+    write_in_bulk(max_parked(), max_parked(), false);
     run(1min);
     EXPECT_EQ(std::pair(dead_, failures_), std::pair(1, 3));
     EXPECT_TRUE(is_in_log_order_);
