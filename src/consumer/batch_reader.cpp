@@ -168,8 +168,8 @@ void BatchReader::note_next_due(relay::WallTime next_probe)
 
 void BatchReader::read_in_order()
 {
-    if (summary_.none_due_until <= Clock::now() && !read_other_tenants(std::nullopt) &&
-        !read_due({.due = {.until = now_}}))
+    if (summary_.none_due_until <= Clock::now() &&
+        (rests() || !(read_other_tenants(std::nullopt) || read_due({.due = {.until = now_}}))))
         note_next_due(relay::WallTime::max());
     read_log();
 }
@@ -248,8 +248,6 @@ bool BatchReader::read_kind(Try kind)
 // Returns when the first of the events became due, if there is any.
 std::optional<relay::WallTime> BatchReader::read_due(const TryOrder::Search &search, const std::vector<int> &left_out)
 {
-    if (rests())
-        return std::nullopt;
     const std::vector<relay::ParkedRow> due =
         load_due(relay_, batch_.lane, search, batch_.failures.pace.load_size(limits_.events - batch_.deliveries.size()),
                  left_out);
@@ -319,7 +317,7 @@ void BatchReader::read_log()
             set_aside_held_events(first);
         has_ended_ |= was_full && !batch_.deliveries.empty(); // filling up what was set aside could take many queries
     }
-    batch_.has_moved = position != reader.position();
+    batch_.has_moved |= position != reader.position();
     position = reader.position();
     if (left_over_)
         position.outstanding.insert(*left_over_);

@@ -98,7 +98,7 @@ class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::siz
             for (std::size_t step = 0; step < max_parked() / 100; ++step) {
                 const auto row = table_.lower_bound({walked_to_ + 1, {}});
                 walked_to_ = (row == table_.end() ? table_.begin() : row)->first.first;
-                if (!parking().knows({}, walked_to_))
+                if (!parking().knows(walked_to_))
                     keys.insert(walked_to_);
             }
         }
@@ -133,7 +133,7 @@ class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::siz
         for (const std::int64_t end = std::min(read_ + 1000, std::ssize(log_)); read_ < end; now_ += 20us) {
             const EventId id{++read_};
             if (const std::uint64_t key = event(id).key;
-                parking().has_rows_on_disk() && !parking().knows(id, key) && has_rows(key))
+                parking().has_rows_on_disk() && !parking().knows(key) && has_rows(key))
                 parking().expect_rows(key);
             if (id != ahead_)
                 ledger_->add(claim(id), now_);

@@ -99,7 +99,7 @@ std::optional<Position> Overtaking::decide(const Position &position, const Snaps
     const bool may_overtake = has_candidates() && !has_failed();
     candidates_.clear();
     events_ = bytes_ = 0;
-    if (!may_overtake || !position.open)
+    if (!may_overtake || !position.open || position.ahead)
         return std::nullopt;
     Snapshot upper = now;
     for (const std::uint64_t xid : held_)
@@ -107,8 +107,7 @@ std::optional<Position> Overtaking::decide(const Position &position, const Snaps
     Snapshot done = upper;
     for (const std::uint64_t xid : window_)
         done.hide(xid);
-    return Position{std::move(done), OpenWindow{std::move(upper), position.open->last}, position.outstanding,
-                    position.ahead};
+    return Position{std::move(done), OpenWindow{std::move(upper), position.open->last}, position.outstanding};
 }
 
 } // namespace outbox::log

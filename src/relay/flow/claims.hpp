@@ -138,7 +138,13 @@ class Claims {
     // The newest keys whose first claim is ready and `chosen`, each with the claims behind it that are as far in their
     // transform. `most` claims at most.
     std::vector<Seq> newest_keys(const std::function<bool(const Claim &)> &chosen, std::size_t most) const;
-    bool has_key(const OrderingKey &key) const { return key && chains_.contains(*key); }
+    // The ID of the key's last claim, or EventId{} if it has none.
+    log::EventId last_of(const OrderingKey &key) const
+    {
+        const auto chain = key ? chains_.find(*key) : chains_.end();
+        return chain == chains_.end() ? log::EventId{} : claim(chain->second.last).id;
+    }
+    bool has_key(const OrderingKey &key) const { return last_of(key) != log::EventId{}; }
 
     std::size_t unsettled() const { return unsettled_; }
     std::size_t bytes() const { return bytes_; } // of what is unsettled

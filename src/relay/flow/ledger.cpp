@@ -34,7 +34,7 @@ bool Ledger::add(Claim claim, WallTime now)
             claims_.add(std::move(claim));
             return true;
         }
-        parking_.put_behind({claim.id, claim.key, route, false, claim.bytes, claim.origin}, now);
+        parking_.put_new_behind({claim.id, claim.key, route, false, claim.bytes, claim.origin}, now);
     }
     count_settled(claim);
     claims_.add_settled(claim.id);

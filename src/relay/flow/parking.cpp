@@ -111,6 +111,9 @@ void Parking::begin(WallTime now, bool asked)
     }
     if (asked)
         circuits_.probe_immediately();
+    for (const auto &[route, policy] : circuits_.policies()) // a lane that has only given up its turn reads on
+        if (now - policy.succeeded_at() < FailurePolicy::search_time)
+            size_at_delivery_ = size();
     for (auto &[id, entry] : entries_)
         if (is_head(id, entry))
             schedule(id, entry, now);
@@ -448,12 +451,7 @@ void Parking::put_behind(const Event &event, WallTime now)
     } else if (!event.late) {
         return reschedule(event.id, entry, now); // its row is up to date
     }
-    const Key *key = event.key ? &keys_.at(*event.key) : nullptr;
-    if (!is_new || key == nullptr || !key->has_more || *key->ids.rbegin() != event.id)
-        return keep(event.id, entry, is_new, {}, now);
-    changes_->add(row_of(event.id, entry, {}));
-    evict(event.id); // it must not overtake the rows on disk
-    count(event.routing_key, 0, now);
+    keep(event.id, entry, is_new, {}, now);
 }
 
 void Parking::overtaken(const OrderingKey &key, EventId by)

@@ -109,6 +109,8 @@ class Parking {
     Fate unfit(const Event &event, const std::string &error, WallTime now);
     // Not sent: its key or its routing key is held.
     void put_behind(const Event &event, WallTime now);
+    // The same for an event that has just been read from the log.
+    void put_new_behind(const Event &event, WallTime now);
     // An event of the key behind that id was delivered: those parked before it come late.
     void overtaken(const OrderingKey &key, log::EventId by);
 
@@ -133,7 +135,7 @@ class Parking {
     void note_all_in_memory();
     std::size_t entries() const { return entries_.size(); }
     std::uint64_t evictions() const { return evictions_; }
-    bool knows(log::EventId id, const OrderingKey &key) const { return key ? keys_.contains(*key) : contains(id); }
+    bool knows(std::uint64_t key) const { return keys_.contains(key); }
     // The key may have rows on disk, so its new events go there too.
     void expect_rows(std::uint64_t key);
     // The keys that wait for such rows, because they have no entry.
@@ -208,6 +210,7 @@ class Parking {
     void erase(log::EventId id, WallTime now);
     void remove_entry(log::EventId id);
     void evict(log::EventId id);
+    void evict_keys(std::vector<log::EventId> heads, std::size_t target);
     void count(std::string_view routing_key, int delivered, WallTime now);
     void count_wait_of_next(log::EventId id, const OrderingKey &key);
     static void set_reason(Entry &entry, Reason reason, WallTime now);

@@ -3,7 +3,7 @@
 //
 // A key's entries are always its oldest events. If it may have further rows, it has_more, and its new events join
 // those. A key that is unknown here has either no rows, or all of them on disk. Only the table can tell, so a key stays
-// known while it has a claim: that claim may have to be parked at any time.
+// known while it has a claim: that claim may have to be parked at any time. No older event of its key is on disk then.
 #include "relay/flow/parking.hpp"
 
 #include <algorithm>
@@ -59,6 +59,14 @@ void Parking::end_rows(std::uint64_t key, bool has_more)
         found->second.has_more = has_more;
 }
 
+void Parking::put_new_behind(const Event &event, WallTime now)
+{
+    put_behind(event, now);
+    if (const Key *key = event.key ? &keys_.at(*event.key) : nullptr;
+        key && key->has_more && *key->ids.rbegin() == event.id)
+        evict(event.id); // it must not overtake the rows on disk
+}
+
 // Requires the last entry of its key.
 void Parking::evict(log::EventId id)
 {
@@ -70,38 +78,51 @@ void Parking::evict(log::EventId id)
     ++evictions_;
 }
 
-// It makes room for a tenth of max_parked, because it reads all entries. Those that wait behind others go first. Then
-// the tenants with the most keys lose those that have been here the longest.
+// The tenants with the most keys lose those that have been here the longest.
+void Parking::evict_keys(std::vector<log::EventId> heads, std::size_t target)
+{
+    std::ranges::sort(heads, std::greater(), [&](log::EventId id) { return entries_.at(id).arrival; });
+    std::unordered_map<std::uint32_t, std::size_t> counts;
+    std::vector<std::pair<std::size_t, log::EventId>> ranked; // by the number of its tenant's newer keys
+    ranked.reserve(heads.size());
+    for (const log::EventId id : heads)
+        ranked.emplace_back(counts[entries_.at(id).origin.tenant]++, id);
+    std::ranges::sort(ranked, std::greater());
+    for (const auto &[rank, id] : ranked) {
+        const Entry &entry = entries_.at(id);
+        if (entries_.size() <= target)
+            return;
+        if (circuits_.is_last_failure(*entry.route->name, id))
+            continue;
+        const OrderingKey key = entry.key;
+        evict(id);
+        if (key)
+            end_rows(*key, false);
+    }
+}
+
+// It makes room for a tenth of the limit, because it reads all entries. Those that wait behind others go first.
 void Parking::shed(const Claims &claims)
 {
     if (!must_shed())
         return;
     const std::size_t target = rules_.max_entries() - rules_.max_entries() / 10;
     std::vector<log::EventId> followers;
-    std::vector<std::pair<std::uint64_t, log::EventId>> heads;
-    for (auto each = entries_.rbegin(); each != entries_.rend() && entries_.size() - followers.size() > target; ++each)
-        if (const auto &[id, entry] = *each; !entry.loaded && !is_head(id, entry))
+    std::vector<log::EventId> heads;
+    for (auto each = entries_.rbegin(); each != entries_.rend() && entries_.size() - followers.size() > target;
+         ++each) {
+        const auto &[id, entry] = *each;
+        if (entry.loaded || id < claims.last_of(entry.key))
+            continue;
+        if (!is_head(id, entry))
             followers.push_back(id);
-        else if (!entry.loaded && !claims.has_key(entry.key))
-            heads.emplace_back(entry.arrival, id);
+        else if (!claims.has_key(entry.key))
+            heads.push_back(id);
+    }
     for (const log::EventId id : followers)
         evict(id);
-    if (entries_.size() > target) {
-        std::ranges::sort(heads, std::greater());
-        std::unordered_map<std::uint32_t, std::uint64_t> newer_of_tenant;
-        for (auto &[rank, id] : heads)
-            rank = newer_of_tenant[entries_.at(id).origin.tenant]++;
-        std::ranges::sort(heads, std::greater());
-    }
-    for (auto head = heads.begin(); head != heads.end() && entries_.size() > target; ++head) {
-        const Entry &entry = entries_.at(head->second);
-        if (circuits_.is_last_failure(*entry.route->name, head->second))
-            continue;
-        const OrderingKey key = entry.key;
-        evict(head->second);
-        if (key)
-            end_rows(*key, false);
-    }
+    if (entries_.size() > target)
+        evict_keys(std::move(heads), target);
     kept_by_shed_ = entries_.size();
 }
 

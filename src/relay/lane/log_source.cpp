@@ -105,7 +105,7 @@ void LogSource::look_up_keys()
     Parking &parking = ledger_.parking();
     std::set<std::uint64_t> unknown;
     for (const Claim &claim : chunk_)
-        if (claim.key && !parking.knows(claim.id, claim.key))
+        if (claim.key && !parking.knows(*claim.key))
             unknown.insert(*claim.key);
     if (!unknown.empty())
         for (const std::uint64_t key : find_parked_keys(lane_.identity.relay_id, unknown))

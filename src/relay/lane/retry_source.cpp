@@ -28,6 +28,9 @@ std::size_t RetrySource::page_size() const
 void RetrySource::load_entries(Parking &parking, bool retries_now)
 {
     const int relay_id = lane_.identity.relay_id;
+    walked_to_ = {};
+    walked_at_ = {};
+    evictions_before_walk_.reset();
     std::optional<log::EventId> last;
     load_parked(relay_id, [&](ParkedRow row) {
         if (retries_now && row.reason == Reason::refused && row.next_attempt > wall_now())
@@ -46,12 +49,10 @@ void RetrySource::load_entries(Parking &parking, bool retries_now)
         if (claim.parked && claim.id > *last)
             claimed.push_back(claim.id);
     });
-    for (const ParkedRow &row : load_parked(relay_id, {}, 0, claimed))
+    for (const ParkedRow &row : load_by_ids(relay_id, claimed))
         parking.restore(row);
     parking.note_rows_on_disk(rest / lane_.config.lanes);
     walked_to_ = id_before_newest(relay_id, page_size());
-    walked_at_ = {};
-    evictions_before_walk_.reset();
 }
 
 void RetrySource::reload(bool probe_now)
@@ -136,7 +137,7 @@ void RetrySource::walk(std::set<std::uint64_t> &keys, std::vector<log::EventId> 
         evictions_before_walk_.reset();
         if (!key)
             ids.push_back(id);
-        else if (!parking.knows(id, key))
+        else if (!parking.knows(*key))
             keys.insert(*key);
     }
     has_walk_found_rows_ = keys.size() + ids.size() > 0;
@@ -176,10 +177,11 @@ void RetrySource::swap_entries()
         const std::size_t per_key = 1 + std::max<std::size_t>(page_size() / std::max<std::size_t>(keys.size(), 1), 1);
         std::unordered_map<std::uint64_t, std::size_t> counts;
         const WallTime now = wall_now();
-        for (const ParkedRow &row : load_parked(lane_.identity.relay_id, keys, per_key, ids)) {
+        for (const ParkedRow &row : load_by_ids(lane_.identity.relay_id, ids))
             parking.take_from_disk(row, now);
-            if (row.key)
-                ++counts[*row.key];
+        for (const ParkedRow &row : load_by_keys(lane_.identity.relay_id, keys, per_key)) {
+            parking.take_from_disk(row, now);
+            ++counts[row.key.value()];
         }
         for (const std::uint64_t key : keys)
             parking.end_rows(key, counts[key] == per_key);

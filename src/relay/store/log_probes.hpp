@@ -27,7 +27,7 @@ class LogProbes {
                    const log::EventSink::Function &sink);
 
   private:
-    void search(log::WindowReader reader, const log::EventSink::Screen &is_wanted);
+    void search(int relay_id, log::WindowReader reader, const log::EventSink::Screen &is_wanted);
 
     std::array<log::EventId, 8> candidates_;
     std::size_t count_ = 0;

@@ -91,6 +91,14 @@ ParkedRow row_of(const pg::Row &row)
     return parked;
 }
 
+std::vector<ParkedRow> select_rows(const std::string &statement, const std::vector<pg::Value> &arguments)
+{
+    std::vector<ParkedRow> rows;
+    std::ranges::transform(without_sorting([&] { return pg::query(statement, arguments); }), std::back_inserter(rows),
+                           row_of);
+    return rows;
+}
+
 // Runs the statement with the rows as an argument of jsonb_to_recordset, which takes about 4 kB for each.
 void write_in_pages(const std::string &statement, const std::string &relay, const std::map<EventId, ParkedRow> &rows)
 {
@@ -244,14 +252,13 @@ std::string copied_columns()
 
 void load_parked(int relay_id, const std::function<bool(const ParkedRow &)> &each)
 {
-    for (std::string last = "0";;) {
-        const auto rows = without_sorting([&] {
-            return pg::query(ROW_COLUMNS PENDING_ROWS " AND id > $2::bigint ORDER BY id LIMIT " + std::to_string(page),
-                             {std::to_string(relay_id), last});
-        });
-        if (!std::ranges::all_of(rows, each, row_of) || rows.size() < page)
+    for (EventId last;;) {
+        const std::vector<ParkedRow> rows =
+            select_rows(ROW_COLUMNS PENDING_ROWS " AND id > $2::bigint ORDER BY id LIMIT $3::bigint",
+                        {std::to_string(relay_id), std::to_string(last.value), std::to_string(page)});
+        if (!std::ranges::all_of(rows, each) || rows.size() < page)
             return;
-        last = *rows.back()[0];
+        last = rows.back().id;
     }
 }
 
@@ -293,20 +300,23 @@ std::vector<std::uint64_t> find_parked_keys(int relay_id, const std::set<std::ui
     return found;
 }
 
-std::vector<ParkedRow> load_parked(int relay_id, const std::set<std::uint64_t> &keys, std::size_t per_key,
-                                   const std::vector<EventId> &ids)
+std::vector<ParkedRow> load_by_keys(int relay_id, const std::set<std::uint64_t> &keys, std::size_t per_key)
 {
-    const auto found = without_sorting([&] {
-        return pg::query(ROW_COLUMNS " FROM unnest($2::bigint[]) AS key, LATERAL (SELECT *" ROWS_OF_KEY
-                                     " LIMIT $3::bigint) AS p UNION ALL " ROW_COLUMNS
-                                     " FROM unnest($4::bigint[]) AS wanted, LATERAL (SELECT *" PENDING_ROWS
-                                     " AND id = wanted OFFSET 0) AS p",
-                         {std::to_string(relay_id), pg::array_text(std::vector<std::int64_t>(keys.begin(), keys.end())),
-                          std::to_string(per_key), array_of(ids)});
-    });
-    std::vector<ParkedRow> rows;
-    std::ranges::transform(found, std::back_inserter(rows), row_of);
-    return rows;
+    if (keys.empty())
+        return {};
+    return select_rows(ROW_COLUMNS " FROM unnest($2::bigint[]) AS key, LATERAL (SELECT *" ROWS_OF_KEY
+                                   " LIMIT $3::bigint) AS p",
+                       {std::to_string(relay_id), pg::array_text(std::vector<std::int64_t>(keys.begin(), keys.end())),
+                        std::to_string(per_key)});
+}
+
+std::vector<ParkedRow> load_by_ids(int relay_id, const std::vector<EventId> &ids)
+{
+    if (ids.empty())
+        return {};
+    return select_rows(ROW_COLUMNS " FROM unnest($2::bigint[]) AS wanted, LATERAL (SELECT *" PENDING_ROWS
+                                   " AND id = wanted OFFSET 0) AS p",
+                       {std::to_string(relay_id), array_of(ids)});
 }
 
 bool is_or_follows_parked(int relay_id, EventId id, const OrderingKey &key)

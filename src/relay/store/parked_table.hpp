@@ -35,16 +35,16 @@ std::string copied_columns();
 // Calls each for the relay's rows that are parked or blocking, in the order of ids, until it returns false. A page of
 // them is in memory.
 void load_parked(int relay_id, const std::function<bool(const ParkedRow &)> &each);
-// The next five are about the same rows. This one has only their IDs and keys, for `most` of those behind `after`.
+// The next six are about the same rows. This one has only their IDs and keys, for `most` of those behind `after`.
 std::vector<std::pair<log::EventId, OrderingKey>> list_parked(int relay_id, log::EventId after, std::size_t most);
 std::size_t count_parked_after(int relay_id, log::EventId after);
 // The ID before the last so many, or 0.
 log::EventId id_before_newest(int relay_id, std::size_t rows);
 // Those of these keys that have any.
 std::vector<std::uint64_t> find_parked_keys(int relay_id, const std::set<std::uint64_t> &keys);
-// The oldest `per_key` of each key, in their order, and then those with these IDs.
-std::vector<ParkedRow> load_parked(int relay_id, const std::set<std::uint64_t> &keys, std::size_t per_key,
-                                   const std::vector<log::EventId> &ids);
+// The oldest `per_key` of each key, in their order.
+std::vector<ParkedRow> load_by_keys(int relay_id, const std::set<std::uint64_t> &keys, std::size_t per_key);
+std::vector<ParkedRow> load_by_ids(int relay_id, const std::vector<log::EventId> &ids);
 // The event has a row, even a dead one, or its key has one that is parked or blocking.
 bool is_or_follows_parked(int relay_id, log::EventId id, const OrderingKey &key);
 // Ids that were given up by hand.
