@@ -16,6 +16,7 @@ class RetryPace {
     using Time = FailurePolicy::Time;
     static constexpr std::size_t smallest_load = 16; // too few to begin a backoff, which would return the rest untried
     static constexpr std::chrono::milliseconds time_per_failure{20};
+    static constexpr std::chrono::milliseconds slow_failure{100};
     static constexpr auto burst_time = 100 * time_per_failure;
 
     // Both are for events that were parked, whether they had been tried before or not.
@@ -40,8 +41,6 @@ class RetryPace {
     Time next_load(Time now) const { return rests_until_ > now + burst_time ? now : rests_until_; }
 
   private:
-    static constexpr std::chrono::milliseconds slow_failure{100};
-
     std::size_t load_ = 0; // 0: no limit
     Time rests_until_{};
 };

@@ -23,6 +23,9 @@ struct Delivery {
     bool is_passed_in_log() const { return !is_retry && !is_ahead; }
 };
 
+// As FailingTenants names it.
+int tenant_of(const Delivery &delivery);
+
 struct Batch {
     ConsumerRelay relay;
     int lane = 0;
@@ -59,7 +62,7 @@ Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits 
                  const Failures &failures);
 
 // The other deliveries will be read again.
-void keep_if(Batch &batch, const std::function<bool(const relay::ParkedRow &)> &is_kept);
+void keep_if(Batch &batch, const std::function<bool(const Delivery &)> &is_kept);
 void keep_first(Batch &batch, std::size_t events);
 
 } // namespace outbox::consumer

@@ -9,6 +9,10 @@
 #include "relay/store/parked_table.hpp"
 #include "worker/commit_wakeup.hpp"
 
+extern "C" {
+#include "common/hashfn.h"
+}
+
 #include <unordered_set>
 
 namespace outbox::consumer {
@@ -411,16 +415,37 @@ void BatchReader::check_room()
 
 } // namespace
 
+int tenant_of(const Delivery &delivery)
+{
+    const std::string tenant = relay::in_database(std::string(delivery.event->workspace_id.value_or("")));
+    return static_cast<int>(
+        hash_bytes(reinterpret_cast<const unsigned char *>(tenant.data()), static_cast<int>(tenant.size())));
+}
+
+// While one tenant's parked events fill the batches, every other batch has the new events of the other tenants. Its own
+// wait, because they may refer to parked ones.
 Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary,
                  const Failures &failures)
 {
+    if (limits.has_retries && failures.tenants.draining && state.has_parked_rows) {
+        Batch batch = BatchReader(state, lane, slot, {limits.events, false, rows_per_query}, summary, failures).read();
+        std::set<relay::OrderingKey> left_out;
+        keep_if(batch, [&](const Delivery &each) {
+            if (tenant_of(each) != failures.tenants.draining && !(each.row.key && left_out.contains(each.row.key)))
+                return true;
+            left_out.insert(each.row.key);
+            return false;
+        });
+        if (!batch.deliveries.empty())
+            return batch;
+    }
     return BatchReader(state, lane, slot, limits, summary, failures).read();
 }
 
-void keep_if(Batch &batch, const std::function<bool(const relay::ParkedRow &)> &is_kept)
+void keep_if(Batch &batch, const std::function<bool(const Delivery &)> &is_kept)
 {
     for (Delivery &delivery : std::exchange(batch.deliveries, {})) {
-        if (is_kept(delivery.row))
+        if (is_kept(delivery))
             batch.deliveries.push_back(std::move(delivery));
         else if (delivery.is_passed_in_log())
             batch.progress.position.outstanding.insert(delivery.row.id);
@@ -430,7 +455,7 @@ void keep_if(Batch &batch, const std::function<bool(const relay::ParkedRow &)> &
 void keep_first(Batch &batch, std::size_t events)
 {
     if (events < batch.deliveries.size())
-        keep_if(batch, [&](const relay::ParkedRow &) { return batch.deliveries.size() < events; });
+        keep_if(batch, [&](const Delivery &) { return batch.deliveries.size() < events; });
 }
 
 } // namespace outbox::consumer

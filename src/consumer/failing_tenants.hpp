@@ -4,31 +4,38 @@
 // for the due events of all but these tenants. That only orders the retries: a lost or wrong entry loses no event.
 #pragma once
 
-#include "base/failure_policy.hpp"
+#include "base/retry_pace.hpp"
 
 #include <algorithm>
+#include <optional>
 
 namespace outbox::consumer {
 
 // A tenant is the hashtext() of its workspace_id.
 class FailingTenants {
   public:
+    static constexpr FailurePolicy::Time long_ago{std::chrono::seconds(1)}; // Time{} would be null in a query
     // No event of the other tenants became due earlier, so each search passes over only a few of the failing ones.
-    FailurePolicy::Time others_due_from{std::chrono::seconds(1)};
+    FailurePolicy::Time others_due_from = long_ago;
+    // The last batch had only parked events of this tenant, as after its repair.
+    std::optional<int> draining;
 
-    // A new tenant replaces the one with the fewest failures.
-    void failed(int tenant)
+    // A new tenant replaces the one with the fewest failures. A slow failure counts as several.
+    void failed(int tenant, FailurePolicy::Time::duration time)
     {
         auto *entry = std::ranges::find(entries_, tenant, &Entry::tenant);
         if (entry == entries_.end())
             *(entry = std::ranges::min_element(entries_, {}, &Entry::failures)) = {tenant};
-        entry->failures = std::min(entry->failures + 1, FailurePolicy::failures_before_backoff);
+        entry->failures = static_cast<int>(std::clamp<std::int64_t>(
+            entry->failures + 1 + time / RetryPace::slow_failure, 1, FailurePolicy::failures_before_backoff));
     }
 
     void succeeded(int tenant)
     {
-        if (auto *entry = std::ranges::find(entries_, tenant, &Entry::tenant); entry != entries_.end())
-            entry->failures = 0;
+        auto *entry = std::ranges::find(entries_, tenant, &Entry::tenant);
+        if (entry != entries_.end() && std::exchange(entry->failures, 0) == FailurePolicy::failures_before_backoff &&
+            !list().empty())
+            others_due_from = long_ago; // its events are now among the others
     }
 
     bool has_failures() const { return std::ranges::any_of(entries_, &Entry::failures); }

@@ -35,7 +35,7 @@ void limit_keys(Batch &batch, const PlanEffects &plan)
     batch.has_one_per_key = shared_lane(batch.relay, batch.lane).state.has_order_error || !plan.keeps_sequence();
     std::unordered_set<relay::OrderingKey> keys;
     if (batch.has_one_per_key)
-        keep_if(batch, [&](const relay::ParkedRow &row) { return !row.key || keys.insert(row.key).second; });
+        keep_if(batch, [&](const Delivery &each) { return !each.row.key || keys.insert(each.row.key).second; });
 }
 
 bool ends_when_hidden(const Batch &batch)

@@ -6,10 +6,6 @@
 #include "relay/store/tally_table.hpp"
 #include "stats/lane_stats.hpp"
 
-extern "C" {
-#include "common/hashfn.h"
-}
-
 namespace outbox::consumer {
 
 namespace {
@@ -52,14 +48,6 @@ std::string omissions_error()
            " times in a row; a WHERE, or a join to a deleted row, may hide it";
 }
 
-// As hashtext() does it.
-int tenant_of(const Delivery &delivery)
-{
-    const std::string tenant = relay::in_database(std::string(delivery.event->workspace_id.value_or("")));
-    return static_cast<int>(
-        hash_bytes(reinterpret_cast<const unsigned char *>(tenant.data()), static_cast<int>(tenant.size())));
-}
-
 void note_success(Failures &failures, const Delivery &delivery, relay::WallTime now)
 {
     if (delivery.row.key)
@@ -77,9 +65,21 @@ void note_failure(Failures &failures, const Delivery &delivery, relay::WallTime 
     failures.order.failed(began, now);
     if (delivery.row.attempts == 0)
         failures.has_failed_in_log = !delivery.is_retry;
-    failures.tenants.failed(tenant_of(delivery));
+    if (!failures.policy.is_backing_off()) // an outage says nothing about a tenant
+        failures.tenants.failed(tenant_of(delivery), now - began);
     if (delivery.is_retry)
         failures.pace.failed(now);
+}
+
+std::optional<int> draining_tenant(const Batch &batch)
+{
+    const auto is_like_first = [&](const Delivery &each) {
+        return each.is_retry && each.event->workspace_id &&
+               each.event->workspace_id == batch.deliveries.front().event->workspace_id;
+    };
+    return !batch.deliveries.empty() && std::ranges::all_of(batch.deliveries, is_like_first)
+               ? std::optional(tenant_of(batch.deliveries.front()))
+               : std::nullopt;
 }
 
 std::set<std::int64_t> changed_keys(const Batch &batch, const Outcome &outcome)
@@ -113,6 +113,7 @@ std::vector<FailedDelivery> settle(const Batch &batch, Settlement &settlement)
         failures.policy.succeeded(now);
         failures.parked_at_success = batch.stored + std::ssize(batch.waiting);
     }
+    failures.tenants.draining = has_succeeded ? draining_tenant(batch) : std::nullopt;
     failures.omissions = outcome.omissions;
     settlement.parked = std::ssize(batch.waiting);
     for (std::size_t place = 0; place < batch.deliveries.size(); ++place) {

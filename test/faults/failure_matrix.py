@@ -160,14 +160,17 @@ def a_failed_import_beyond_max_parked(world, it):
     """large_failures.py has its real size. Most of these events are only on disk, whole keys as well as the ends of keys."""
     alter(it, max_parked=40)
     it.doomed_by = "tenant"
-    it.emit(keys("doomed", 1500) + keys("doomed", 5) * 100)
+    it.emit(keys("doomed", 1200) + keys("doomed", 5) * 40)
     wait_first_failure(it)
     require_arrival(it, it.emit(keys("good", 5) * 3), "good events behind the import", 20)
-    it.emit(keys("doomed", 1600))
+    it.emit(keys("doomed", 1250))
     world.disturb()
     require_arrival(it, it.emit(keys("good", 50)), "good events behind the second import", 20)
     it.emit(keys("doomed", 20))
-    recover(world, it)
+    world.meet()
+    it.repair()
+    advance(world, it, LATE, "key 0")
+    require_arrival(it, it.good, "events of the import", 3 * MINUTE)
     it.expect(not it.dead(), "events died")
     surplus = it.execute("SELECT problem FROM outbox.verify(%s, until => now() + '2 min') WHERE problem IS NOT NULL", NAME)
     it.expect(not surplus, f"the counts differ from the log: {surplus}")
@@ -371,6 +374,46 @@ def test_a_classic_queue_on_a_stopped_node_uses_no_attempts(run, cluster):
 
 def some_kinds(*labels):
     return {label: KINDS[label] for label in labels}
+
+
+def test_a_full_lane_finds_a_probe_among_keys_that_recur(run, broker):
+    def situation(world, it):
+        alter(it, max_parked=50)
+        for _ in range(2):
+            events = it.emit((keys("good", 10) + keys("doomed", 2)) * 40)
+            require_arrival(it, [event for event in events if event[0].startswith("good")], "good events", 20)
+            world.disturb()
+
+    assert_no_faults(run(situation, some_kinds("handler", "consumer"), broker, "restart"))
+
+
+def test_after_an_outage_good_events_do_not_queue_behind_a_failed_import(run, broker):
+    def situation(world, it):
+        it.doomed_by = "tenant"
+        it.emit(keys("doomed", 5000))
+        wait_until(lambda: it.emit(["good"]) and it.failures() > 150, MINUTE, "the import is retried slowly", interval=0.1)
+        it.set_outage(True)
+        good = [event for part in range(30) for event in time.sleep(0.1) or it.emit(keys(f"good {part}", 5))]
+        it.set_outage(False)
+        wait_until(lambda: it.emit(["good"]) and set(good) <= set(it.arrived()), 20, "the outage's events arrive", interval=0.2)
+
+    assert_no_faults(run(situation, some_kinds("handler", "consumer", "webhook"), broker))
+
+
+def test_a_consumer_gets_new_events_while_a_repaired_import_drains(run, broker):
+    def situation(world, it):
+        it.doomed_by = "tenant"
+        it.emit(keys("doomed", 2) * 2000)
+        wait_until(lambda: it.value("SELECT count(*) = 4000 FROM outbox.parked"), MINUTE, "the import is parked")
+        it.repair()
+        it.execute("SELECT outbox.retry_now('relay', %s)", NAME)
+        wait_until(lambda: it.value("SELECT count(*) > 200 FROM handled"), MINUTE, "it drains", interval=0.01)
+        event, = it.emit(["good"])
+        drained = it.value("SELECT count(*) FROM handled")
+        require_arrival(it, [event], "good events")
+        it.expect(it.arrived().index(event) < drained + 300, "it has waited for the import")
+
+    assert_no_faults(run(situation, some_kinds("consumer"), broker))
 
 
 @pytest.mark.long

@@ -96,10 +96,12 @@ def as_released(pg, dbname="postgres"):
         [(version,)] = session.execute("SELECT extversion FROM pg_extension WHERE extname = 'outbox_relay'")
         session.execute((build.SOURCE / "sql/edition/25_secrets.sql").read_text(encoding="utf-8"))     # for each new rule
         session.execute("CREATE TABLE outbox.trusted_owner (function text, owner text)")       # for each new handler
+        session.execute("ALTER TABLE outbox.progress ADD ahead_id bigint")       # for each new relay
         session.execute(set_version, (CURRENT,))
         yield session
         session.execute(set_version, (version,))
-    pg.execute("DROP FUNCTION outbox.secret_columns; DROP TABLE outbox.trusted_owner", dbname=dbname)
+    pg.execute("DROP FUNCTION outbox.secret_columns; DROP TABLE outbox.trusted_owner; ALTER TABLE outbox.progress DROP ahead_id",
+               dbname=dbname)
 
 
 def track_manually(session, table, rule):

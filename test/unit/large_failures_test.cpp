@@ -302,5 +302,20 @@ TEST_P(LargeFailureTest, OneBadEventDiesAtItsLimitAndKeepsTheOrderOfTheOthers)
     EXPECT_TRUE(is_in_log_order_);
 }
 
+// With pipelined ordering, that claim may overtake it, and only an entry can be marked as late.
+TEST(ParkingMemoryTest, AnEventBeforeAClaimOfItsKeyStaysInMemory)
+{
+    ParkedChanges changes;
+    Parking parking({.max_parked = 1000}, changes);
+    for (std::int64_t id = 1; id <= 1200; ++id)
+        parking.put_behind({{id}, id <= 1100 ? 1U : 2U, "route"}, {});
+    Claims claims({}, Ordering::pipelined);
+    claims.add({.id = {1150}, .key = 2});
+    parking.shed(claims);
+    EXPECT_EQ(std::pair(parking.entries(), parking.size()), std::pair(std::size_t{900}, std::size_t{1200}));
+    EXPECT_TRUE(parking.contains({1149}));
+    EXPECT_FALSE(parking.contains({1151}));
+}
+
 } // namespace
 } // namespace outbox::relay

@@ -115,7 +115,10 @@ Fault Circuits::failed(std::string_view name, const Failure &failure, WallTime n
     Circuit &circuit = named->second;
     circuit.failed.insert(failure.id);
     circuit.passed_newest = 0;
-    circuit.has_bad_heads = !circuit.untried.empty() && (circuit.has_bad_heads || !circuit.is_open);
+    if (circuit.untried.empty())
+        circuit.bad_tenants.clear();
+    else if (!circuit.is_open)
+        circuit.bad_tenants.insert(failure.origin.tenant);
     const Fault fault = circuit.policy.failed(failure, now);
     const bool has_company =
         name != function && fault != Fault::event && failing_routes_ > (circuit.is_failing ? 1 : 0);
@@ -299,18 +302,29 @@ EventId Circuits::choose(Circuit &circuit, bool size_matters)
     return chosen->id;
 }
 
-// Three in four are untried heads, in the log's order. If they keep failing, they leave from both ends, so that a
-// night's bad events do not hold up those of the morning. The end changes only after several, or two tenants would each
-// keep one.
+// After an outage, the heads leave in the log's order. If some keep failing, the tenants take turns, and three in four
+// heads are untried ones. Those of a failing tenant then leave from both ends, so that a night's bad events do not hold
+// up those of the morning. The end changes only after several, or two tenants would each keep one.
+EventId Circuits::next_to_release(Circuit &circuit)
+{
+    const auto oldest = [](const Queue &queue) {
+        return queue.empty() ? EventId{INT64_MAX} : queue.heads().begin()->first;
+    };
+    const unsigned turn = circuit.released++ % 8;
+    if (circuit.bad_tenants.empty() && !circuit.untried.empty())
+        return std::min(oldest(circuit.untried), oldest(circuit.retries));
+    if (circuit.untried.empty() || (turn % 4 == 3 && !circuit.retries.empty()))
+        return circuit.retries.next_tenant().first->second;
+    const auto [first, end] = circuit.untried.next_tenant();
+    return (turn < 4 && circuit.bad_tenants.contains(first->first) ? std::prev(end) : first)->second;
+}
+
 void Circuits::release(Circuit &circuit, std::size_t most)
 {
     for (; most > 0 && !(circuit.untried.empty() && circuit.retries.empty()); --most) {
-        const unsigned turn = circuit.released++ % 8;
-        const bool is_retry = circuit.untried.empty() || (turn % 4 == 3 && !circuit.retries.empty());
-        Queue &queue = is_retry ? circuit.retries : circuit.untried;
-        const auto [first, end] = queue.next_tenant();
-        released_.push_back((is_retry || !circuit.has_bad_heads || turn >= 4 ? first : std::prev(end))->second);
-        queue.erase(released_.back());
+        const EventId id = released_.emplace_back(next_to_release(circuit));
+        circuit.untried.erase(id);
+        circuit.retries.erase(id);
     }
 }
 

@@ -26,6 +26,7 @@ class Circuits {
     struct Failure : FailurePolicy::Failure {
         log::EventId id;
         bool is_full_again = false; // the route was working off the backlog of a full queue
+        Origin origin{};
     };
     struct Head {
         log::EventId id;
@@ -107,7 +108,7 @@ class Circuits {
         bool probed_untried = false;
         bool probed_arrival = false;
         bool probes_smallest = false;
-        bool has_bad_heads = false; // an event has failed since it closed, and untried heads are left
+        std::set<std::uint32_t> bad_tenants; // that have failed while it was closed, as long as untried heads are left
         unsigned released = 0;
         log::EventId newest_probed;
         log::EventId backlog_end; // the newest untried event at the first probe; later ones have arrived since
@@ -119,6 +120,7 @@ class Circuits {
     std::string_view gate_of(std::string_view route) const { return is_open(route) ? route : function; }
     static WallTime next_try(Named named, FailurePolicy::Try kind);
     static log::EventId choose(Circuit &circuit, bool size_matters);
+    static log::EventId next_to_release(Circuit &circuit);
     void release(Circuit &circuit, std::size_t most);
     void start_probe(Circuit &circuit, log::EventId id);
     std::optional<WallTime> next_probe(WallTime now) const;

@@ -164,6 +164,19 @@ std::vector<Seq> Claims::with_followers(Seq seq) const
     return found;
 }
 
+std::vector<Seq> Claims::oldest_keys(const std::function<bool(const Claim &)> &chosen, std::size_t most) const
+{
+    std::set<std::uint64_t> left_out;
+    const auto is_taken = [&](const Claim &each) {
+        if (chosen(each))
+            return !each.key || !left_out.contains(*each.key);
+        if (each.key)
+            left_out.insert(*each.key);
+        return false;
+    };
+    return find_at_rest(is_taken, most);
+}
+
 std::vector<Seq> Claims::newest_keys(const std::function<bool(const Claim &)> &chosen, std::size_t most) const
 {
     std::vector<Seq> found;

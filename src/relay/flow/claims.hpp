@@ -135,6 +135,8 @@ class Claims {
         return found;
     }
 
+    // The first `most` claims at rest that are `chosen`, as all before them of their key are.
+    std::vector<Seq> oldest_keys(const std::function<bool(const Claim &)> &chosen, std::size_t most) const;
     // The newest keys whose first claim is ready and `chosen`, each with the claims behind it that are as far in their
     // transform. `most` claims at most.
     std::vector<Seq> newest_keys(const std::function<bool(const Claim &)> &chosen, std::size_t most) const;

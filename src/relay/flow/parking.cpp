@@ -396,7 +396,7 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
 
 Fault Parking::judge(const Event &event, Refuser refuser, bool is_full_again, WallTime now)
 {
-    Circuits::Failure failure{{.key = event.key.value_or(event.id.value)}, event.id, is_full_again};
+    Circuits::Failure failure{{.key = event.key.value_or(event.id.value)}, event.id, is_full_again, event.origin};
     // A queue that fills up confirms earlier messages after it has refused later ones. At a broker, a success thus
     // speaks only against the next try of an event, and not against all of them.
     if (const auto found = entries_.find(event.id); found != entries_.end() && was_refused(event.id)) {

@@ -45,6 +45,7 @@ class HandlerSession final : public Session {
     HandlerRunner runner_{lane_.config.options.handler};
     RateLimit rate_{lane_.config.max_rate};
     SlowTurns turns_;
+    std::set<std::uint32_t> slow_tenants_;
     bool locked_out_ = false;
     bool has_failed_ = false; // the last batch
 };
@@ -95,24 +96,22 @@ Claim HandlerSession::make_claim(const log::EventView &event, Time now) const
 }
 
 // Reading order is the order within each key. A failure ends the batch and parks the rest of its key.
-// After a failed retry, the untried keys go first.
+// Tenants whose last call has failed slowly come last. After a failed retry, the untried keys go first.
 std::vector<Seq> HandlerSession::next_batch()
 {
     std::size_t room = runner_.batch_limit();
     if (const double rate = lane_.config.max_rate; rate > 0)
         room = std::min(room, 1 + static_cast<std::size_t>(rate * RateLimit::made_up_for / std::chrono::seconds(1)));
-    std::set<OrderingKey> retried;
-    const auto is_untried = [&](const Claim &claim) {
-        if (!ledger_.has_failed(claim))
-            return !claim.key || !retried.contains(claim.key);
-        retried.insert(claim.key);
-        return false;
-    };
+    const auto is_untried = [&](const Claim &claim) { return !ledger_.has_failed(claim); };
     std::vector<Seq> batch;
-    if (const Circuits &circuits = ledger_.parking().circuits(); turns_.is_turn_of_newest(wall_now()))
+    if (!slow_tenants_.empty())
+        batch =
+            claims_.oldest_keys([&](const Claim &claim) { return !slow_tenants_.contains(claim.origin.tenant); }, room);
+    if (batch.empty() && turns_.is_turn_of_newest(wall_now()))
         batch = claims_.newest_keys(is_untried, room);
-    else if (!circuits.empty() && circuits.policy(Circuits::function).turn() == FailurePolicy::Try::first)
-        batch = claims_.find_at_rest(is_untried, room);
+    if (const Circuits &circuits = ledger_.parking().circuits();
+        batch.empty() && !circuits.empty() && circuits.policy(Circuits::function).turn() == FailurePolicy::Try::first)
+        batch = claims_.oldest_keys(is_untried, room);
     if (!batch.empty())
         return batch;
     turns_.end_turn();
@@ -152,6 +151,8 @@ void HandlerSession::handle(const std::vector<Seq> &batch)
     if (!failure)
         return;
     const Now now = Now::read();
+    if (now.wall - began >= RetryPace::slow_failure)
+        slow_tenants_.insert(claims_[batch.front()].origin.tenant);
     apply({failure->permanent ? Kind::unfit : Kind::failed, batch.front(), failure->error, failure->hint.c_str()}, now);
     ledger_.parking().pace().failure_took(now.wall - began);
 }
@@ -159,6 +160,8 @@ void HandlerSession::handle(const std::vector<Seq> &batch)
 void HandlerSession::apply(const transport::Outcome &outcome, const Now &now)
 {
     stats::LaneStats &counts = lane_.display.counts();
+    if (outcome.kind == Kind::confirmed)
+        slow_tenants_.erase(claims_[outcome.token].origin.tenant);
     ++counts.published;
     ++(outcome.kind == Kind::confirmed ? counts.confirmed : counts.refused);
     counts.bytes += static_cast<std::int64_t>(claims_[outcome.token].bytes);

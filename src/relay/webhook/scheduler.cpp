@@ -380,7 +380,8 @@ void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
             return apply_transform_failure(endpoint, delivery, *kind, now);
         return apply_failure(endpoint, delivery, attempt.response, now);
     });
-    endpoint.bystanders.failed(delivery);
+    if (!endpoint.policy.is_backing_off()) // an outage says nothing about a tenant
+        endpoint.bystanders.failed(delivery);
     if (slows_loads(endpoint, delivery, now))
         pace_of(endpoint).failed(now);
     attempt.message_id = delivery.content->message_id;
