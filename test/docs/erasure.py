@@ -130,6 +130,7 @@ def test_an_anonymizing_update_is_kept_and_waited_for_and_a_backfill_forgets_the
         # Nothing in the profile's event names the person.
         run(delete.replace("DELETE FROM users", "UPDATE profiles SET shown = false; UPDATE users SET email = NULL"))
         wait_dead(pg, "relay", "picky", 4, SUCCEED)
+        wait_until(lambda: pg.value("SELECT backlog = 0 FROM outbox.destinations WHERE name = 'picky'"))
         needed = sorted(dead_letters(pg, 2, "%.updated") + dead_letters(pg, 1, "%.deleted"))
         assert sorted(row[0] for row in run(list_undelivered) if row[4] == "dead") == needed
         run(discard)    # too early
@@ -140,8 +141,7 @@ def test_an_anonymizing_update_is_kept_and_waited_for_and_a_backfill_forgets_the
         wait_until(lambda: not run(list_undelivered), interval=0.3)
         run(discard)
         assert run(find)[-1] == ["job", "0"]
-    accepted = pg.value("SELECT count(*) FROM outbox.event WHERE event_type = 'accepted'")
-    wait_until(lambda: pg.value("SELECT delivered FROM outbox.destinations WHERE name = 'picky'") == accepted + 3)
+    wait_until(lambda: pg.value("SELECT delivered FROM outbox.destinations WHERE name = 'picky'") == 3)
     assert pg.execute("SELECT options ->> 'where' FROM outbox.jobs ORDER BY job_id") == [(None,), ("email = 'bob@example.org'",)]
 
 
