@@ -104,6 +104,7 @@ def a_total_outage(world, it, max_attempts):
     expect_health(it, "after an hour", ["failing"], it.outage_cause)
     if not it.dead():
         it.set_outage(False)
+        it.repair()
         it.expect(within(5 * MINUTE, lambda: has_got(it, 150_000 + len(it.written)), interval=1), "not all events arrived")
 
 
