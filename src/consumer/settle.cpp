@@ -154,11 +154,11 @@ std::vector<FailedDelivery> settle(const Batch &batch, Settlement &settlement)
     log::record_progress(batch.relay.relay_id, batch.lane, progress);
     relay::record_tally(batch.relay.relay_id, batch.lane, tally);
     relay::write_parked(batch.relay.relay_id, changes);
-    schedule_heads(batch.relay.relay_id, changed_keys(batch, outcome));
+    const bool has_new_heads = schedule_heads(batch.relay.relay_id, changed_keys(batch, outcome));
     const bool has_died = std::ranges::any_of(failed, [](const FailedDelivery &each) { return each.row.dead; });
     if (has_died)
         forget_settled_failures(batch.relay, batch.lane, failures);
-    if (has_died || has_succeeded || !batch.waiting.empty())
+    if (has_new_heads || !batch.waiting.empty()) // the search for them passes over all due retries
         failures.order.expect_untried();
     return failed;
 }
