@@ -82,6 +82,12 @@ std::optional<int> draining_tenant(const Batch &batch)
                : std::nullopt;
 }
 
+void settle_ahead(log::Progress &progress, log::EventId id)
+{
+    progress.position.ahead = id;
+    progress.highest = std::max(progress.highest, id);
+}
+
 std::set<std::int64_t> changed_keys(const Batch &batch, const Outcome &outcome)
 {
     std::set<std::int64_t> keys;
@@ -127,10 +133,8 @@ std::vector<FailedDelivery> settle(const Batch &batch, Settlement &settlement)
         settlement.parked -= delivery.is_retry ? 1 : 0;
         if (fate == Fate::acknowledged) {
             note_success(failures, delivery, now);
-            if (delivery.is_ahead) {
-                progress.position.ahead = delivery.row.id;
-                progress.highest = std::max(progress.highest, delivery.row.id);
-            }
+            if (delivery.is_ahead)
+                settle_ahead(progress, delivery.row.id);
             delivery.is_retry ? changes.remove(delivery.row.id)
                               : tally.add(delivery.row.id, delivery.event->event_type);
         } else {
