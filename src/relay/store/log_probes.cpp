@@ -5,6 +5,10 @@
 #include "relay/message/audience.hpp"
 #include "relay/store/parked_table.hpp"
 
+extern "C" {
+#include "storage/proc.h"
+}
+
 #include <map>
 #include <random>
 
@@ -14,7 +18,8 @@ namespace {
 
 constexpr std::chrono::seconds probe_interval{1};
 // A consumer's client waits for the search, and a broker for the lane's heartbeats.
-constexpr std::chrono::seconds longest_log_search{2};
+constexpr std::chrono::seconds longest_log_search{10};
+constexpr std::chrono::seconds longest_search_rest{60};
 constexpr int rest_per_search_time = 15;
 
 // The possible probes of one tenant and event type.
@@ -107,6 +112,9 @@ void LogProbes::search(int relay_id, log::WindowReader reader, const log::EventS
     const log::EventId known = began < next_repeat_ ? searched_to_ : log::EventId{};
     if (known == log::EventId{})
         next_repeat_ = began + FailurePolicy::longest_probe_wait;
+    // A search that is canceled would begin again with the client's next call.
+    const std::chrono::milliseconds patience(StatementTimeout > 0 ? StatementTimeout / 2 : INT_MAX);
+    const Clock::time_point deadline = began + std::min<Clock::duration>(patience, longest_log_search);
     ProbeSearch found;
     const log::EventSink::Screen note = [&](const log::EventView &head) {
         if (is_wanted(head))
@@ -114,12 +122,13 @@ void LogProbes::search(int relay_id, log::WindowReader reader, const log::EventS
         searched_to_ = std::max(searched_to_, head.id);
         return false;
     };
-    for (bool has_more = true; has_more && Clock::now() - began < longest_log_search; found.end_chunk(relay_id))
+    for (bool has_more = true; has_more && Clock::now() < deadline; found.end_chunk(relay_id))
         has_more = reader.read({.rows = 10'000, .bytes = SIZE_MAX}, {}, note) == log::WindowReader::Chunk::more;
     const std::vector<log::EventId> ids = found.choose(candidates_.size());
     std::ranges::reverse_copy(ids, candidates_.begin());
     count_ = ids.size();
-    next_search_ = Clock::now() + rest_per_search_time * (Clock::now() - began);
+    next_search_ =
+        Clock::now() + std::min<Clock::duration>(rest_per_search_time * (Clock::now() - began), longest_search_rest);
 }
 
 // The lane may have moved since the search, so each candidate is checked when its turn comes.
