@@ -327,6 +327,7 @@ TEST_F(RoutingByHeadersTest, UnwantedEventsDoNotEndTheWaitForAFullQueue)
         const auto refuse = [&] {
             parking_.refused(event(101), "nack", now_,
                              parking_.judge(event(101), Parking::Refuser::broker, true, now_));
+            parking_.pace().failure_took(1s); // so that one load has all that is due
         };
         refuse();
         for (std::int64_t id = 102; id <= 200; ++id)
