@@ -79,7 +79,7 @@ def a_million_wait_behind_failing_rows(world, it):
     expect_no_late_event(it, stop_writers, committed + DURATION / 2)
     world.meet()
     it.repair()
-    world.advance(6 * MINUTE)       # to the next retries
+    world.advance(HOUR)     # to the next retries, also of a webhook
     repaired = time.time()
     it.expect(within(20 * MINUTE, lambda: has_got(it, 1_000_000 + len(it.written)), interval=1), "not all events arrived")
     peak = memory.finish() / 1e6
