@@ -5,7 +5,6 @@
 
 #include <climits>
 #include <random>
-#include <ranges>
 #include <sstream>
 
 namespace outbox::webhook {
@@ -54,8 +53,9 @@ class Table {
         };
         const auto later = due_.upper_bound({now, INT64_MAX});
         if (wants_untried) {
-            for (const Ids preferred = endpoint.preferred_keys();
-                 const std::int64_t key : preferred | std::views::reverse)
+            Ids preferred = endpoint.preferred_keys();
+            std::ranges::reverse(preferred);
+            for (const std::int64_t key : preferred)
                 if (keys.size() < limit && !rows_[key].empty() && head(key).next_attempt <= now &&
                     (head(key).attempts == 0 || !endpoint.policy.is_backing_off()) && seen.insert(key).second)
                     keys.push_back(key);
