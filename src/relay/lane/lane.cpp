@@ -32,7 +32,7 @@ constexpr long attend_interval = 1'000; // milliseconds
 
 class Lane {
   public:
-    Lane(int slot, LaneIdentity identity) : context_{slot, std::move(identity)}
+    Lane(int slot, LaneIdentity identity) : context_(slot, std::move(identity))
     {
         context_.place = load_place(context_.identity);
     }

@@ -8,11 +8,13 @@
 namespace outbox::relay {
 
 struct LaneContext {
+    LaneContext(int own_slot, LaneIdentity own_identity) : slot(own_slot), identity(std::move(own_identity)) {}
+
     int slot;
     LaneIdentity identity;
     LaneDisplay display{slot, identity};
     std::unique_ptr<Destination> destination = make_destination(display.counts().dead_letter_queues);
-    LanePlace place{};
+    LanePlace place;
     LaneConfig config{};            // constant during a session
     std::uint32_t changes_seen = 0; // config_changes() before config was last read
 
