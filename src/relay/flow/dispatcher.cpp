@@ -210,10 +210,11 @@ void Dispatcher::take_outcome(const Outcome &outcome, WallTime now)
     if (probe_ == outcome.token)
         probe_.reset();
     const std::string &route = claims_[outcome.token].message->routing_key;
-    const bool full_route = ledger_.parking().circuits().is_open(route);
+    const Circuits &circuits = ledger_.parking().circuits();
+    const auto full_route = circuits.is_open(route) ? std::optional(route) : std::nullopt;
     if (outcome.kind == Outcome::Kind::confirmed) {
         ++counts_.confirmed;
-        full_route ? slow_start() : grow_window(route); // a confirmed probe releases a backlog
+        grow_window(route);
     } else if (outcome.kind == Outcome::Kind::refused) {
         ++counts_.refused;
         window_ = full_route ? window_ : 1; // a failed probe must not slow other routes
@@ -222,6 +223,9 @@ void Dispatcher::take_outcome(const Outcome &outcome, WallTime now)
     }
     const auto batch = sent_batches_.extract(outcome.token);
     ledger_.apply(outcome, batch ? std::span<const Seq>(batch.mapped().claims) : std::span(&outcome.token, 1), now);
+    // A circuit that closes releases a backlog. While it stays open, its probes must keep up with the new events.
+    if (full_route && !circuits.is_open(*full_route))
+        slow_start();
 }
 
 } // namespace outbox::relay
