@@ -1,6 +1,6 @@
-// The rows of faults/large_failures.py on a simulated clock, for a handler and for a broker. The ledger is real. The
-// log, the table and the loop around them are a model of relay/lane.
-#include "relay/flow/ledger.hpp"
+// The rows of faults/large_failures.py on a simulated clock, for a handler and for a broker. The ledger and the
+// dispatcher are real. The log, the table and the loop around them are a model of relay/lane.
+#include "relay/flow/dispatcher.hpp"
 #include "relay/flow/slow_turns.hpp"
 
 #include <gtest/gtest.h>
@@ -11,6 +11,21 @@ namespace {
 using namespace std::chrono_literals;
 using Kind = transport::Outcome::Kind;
 using log::EventId;
+
+// It keeps the messages in flight, for the test to answer.
+struct Broker : transport::Publisher {
+    bool ready() override { return true; }
+    void publish(const transport::Message & /*message*/, transport::Token token) override { sent.push_back(token); }
+    void flush() override {}
+    int socket() const override { return -1; }
+    bool wants_write() const override { return false; }
+    const transport::Status &status() const override { return open; }
+    void advance(const Sink &sink) override { std::ranges::for_each(std::exchange(answers, {}), sink); }
+
+    std::vector<Seq> sent;
+    std::vector<transport::Outcome> answers;
+    transport::Status open;
+};
 
 class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::size_t>> {
   protected:
@@ -28,8 +43,11 @@ class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::siz
 
     void start(int max_attempts = AttemptLimit::default_attempts)
     {
+        config_.max_in_flight = chunk;
+        config_.max_in_flight_bytes = SIZE_MAX;
         config_.parking = {.max_parked = max_parked(), .max_attempts = max_attempts};
         ledger_.emplace(config_, place_, counts_, [this](const DeliveryProblem &it) { dead_ += it.topic == "dead"; });
+        dispatcher_.emplace(config_, *ledger_, broker_, counts_);
     }
     void SetUp() override { start(); }
 
@@ -52,7 +70,7 @@ class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::siz
                 waiting_.insert(next_write_);
             }
             read();
-            if (!call())
+            if (!(refusal() == Kind::refused ? publish() : call()))
                 now_ += 10ms;
         }
         const auto oldest = waiting_.lower_bound(began_);
@@ -65,6 +83,7 @@ class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::siz
     {
         return {.id = id,
                 .key = event(id).key,
+                .bytes = 300,
                 .origin = {event(id).tenant},
                 .message = PooledMessage(transport::Message{.routing_key = "route"})};
     }
@@ -158,14 +177,36 @@ class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::siz
         return batch.empty() ? claims.find_at_rest([](const Claim &) { return true; }, chunk) : batch;
     }
 
+    bool will_fail(EventId id) const { return is_down_ || (event(id).is_bad && !is_repaired_); }
+
+    // A confirm waits for the broker's disk, and a refusal does not. False: nothing was answered.
+    bool publish()
+    {
+        dispatcher_->step({{}, now_});
+        for (const Seq seq : std::exchange(broker_.sent, {}))
+            in_flight_.emplace(now_ + (will_fail(ledger_->claims()[seq].id) ? 1ms : confirm_time_), seq);
+        const auto end = in_flight_.upper_bound(now_);
+        for (const auto &[time, seq] : std::ranges::subrange(in_flight_.begin(), end)) {
+            const EventId id = ledger_->claims()[seq].id;
+            broker_.answers.push_back({will_fail(id) ? Kind::refused : Kind::confirmed, seq});
+            if (will_fail(id))
+                ++failures_;
+            else
+                note_delivery(id);
+        }
+        in_flight_.erase(in_flight_.begin(), end);
+        const bool has_answers = !broker_.answers.empty();
+        dispatcher_->take_outcomes(now_);
+        return has_answers;
+    }
+
     // Handles events up to the first failure. False: there were none.
     bool call()
     {
         const std::vector<Seq> batch = next_batch();
         for (const Seq seq : batch) {
             const Claim &taken = ledger_->claims()[seq];
-            const Event &called = event(taken.id);
-            const bool fails = is_down_ || (called.is_bad && !is_repaired_);
+            const bool fails = will_fail(taken.id);
             const WallTime began = std::exchange(now_, now_ + (fails ? failure_time_ : 20us));
             if (fails && !ledger_->has_failed(taken))
                 turns_.first_try_failed(began, now_);
@@ -198,6 +239,7 @@ class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::siz
     {
         is_down_ = false;
         is_repaired_ = true;
+        next_write_ = WallTime::max();
         for (int left = 36; left > 0 && delivered_ < log_.size(); --left)
             run(10s);
         EXPECT_EQ(delivered_, log_.size());
@@ -208,6 +250,9 @@ class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::siz
     LanePlace place_;
     stats::LaneCounts counts_{};
     std::optional<Ledger> ledger_;
+    Broker broker_;
+    std::optional<Dispatcher> dispatcher_;
+    std::multimap<WallTime, Seq> in_flight_; // by the time of the answer
     SlowTurns turns_;
     std::vector<Event> log_;
     std::map<std::pair<std::uint64_t, EventId>, ParkedRow> table_;
@@ -217,6 +262,7 @@ class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::siz
     WallTime next_write_ = now_;
     WallTime began_, walk_at_, probe_at_;
     WallTime::duration failure_time_ = 1ms;
+    WallTime::duration confirm_time_ = 20ms;
     WallTime::duration longest_wait_{};
     EventId ahead_, last_delivered_;
     std::int64_t read_ = 0;
@@ -255,6 +301,7 @@ TEST_P(LargeFailureTest, AnImportBeyondMaxParkedStaysOnDisk)
 
 TEST_P(LargeFailureTest, GoodEventsAmongTheFailingOnesAreFound)
 {
+    confirm_time_ = 100ms;
     for (int second = 0; second < 60; ++second) {
         write_in_bulk(500, 500);
         run(1s);
@@ -275,7 +322,10 @@ TEST_P(LargeFailureTest, EventsBehindFailingOnesWaitOnDiskAndArriveInOrder)
 {
     write_in_bulk(10 * max_parked(), 200);
     run(1min);
-    EXPECT_LT(run(2min), 10s);
+    for (const auto time : {20ms, 100ms}) { // the second is longer than the time between two good events
+        confirm_time_ = time;
+        EXPECT_LT(run(2min), 10s) << time.count();
+    }
     EXPECT_LE(most_entries_, max_parked() + 2 * chunk);
     expect_recovery();
 }

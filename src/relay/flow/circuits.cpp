@@ -145,14 +145,16 @@ void Circuits::succeeded(std::string_view name, EventId id, WallTime now, Origin
         circuit.policy.back_off(now);
     } else if (!is_open_route) {
         circuit.closed_by = id < circuit.closed_by ? EventId{} : circuit.closed_by;
-    } else if (circuit.closed_by != EventId{} && circuit.probed_untried && !circuit.untried.empty() &&
+    } else if (circuit.closed_by != EventId{} && circuit.probed_untried &&
+               (!circuit.untried.empty() || circuit.probes.size() > 1) &&
                ++circuit.passed_newest < most_passed_newest) {
         // When the circuit last closed, its oldest events opened it again. They may be a run of bad events, which would
-        // let only one good event pass each time. So the newest events go on while they succeed.
+        // let only one good event pass each time. So the newest events go on while they succeed. The circuit
+        // stays open for the last of them, or the bad ones would overtake the same few events again and again.
         circuit.policy.back_off(now);
-        start_probe(circuit, circuit.untried.newest_of(origin.tenant));
-        if (!circuit.untried.empty())
-            start_probe(circuit, circuit.untried.newest_of(std::nullopt));
+        for (const auto tenant : {std::optional(origin.tenant), std::optional<std::uint32_t>()})
+            if (!circuit.untried.empty())
+                start_probe(circuit, circuit.untried.newest_of(tenant));
     } else {
         circuit.closed_by = circuit.probed_untried ? id : EventId{};
         circuit.passed_newest = 0;
