@@ -13,7 +13,7 @@ from functools import partial
 
 import pytest
 
-from harness.breakable import KINDS, NAME, OTHER, BatchWebhook, Inbox, Kafka, RabbitMQ, Redis, Webhook
+from harness.breakable import KINDS, MAIN, NAME, OTHER, BatchWebhook, Inbox, Kafka, RabbitMQ, Redis, Webhook
 from harness.lockstep import DISTURBANCES
 from harness.situations import (DAY, HOUR, MINUTE, alter, assert_no_faults, expect_health, expect_order, health, keys,
                                 require_arrival, run_situation, wait_first_failure, within)
@@ -474,7 +474,8 @@ def test_a_destination_pages_if_all_its_events_are_dead_immediately(run, broker)
             world.advance(LATE)
             # Redis has no stream for a bad event, and an inbox cannot convert this text to jsonb.
             text = "\0" if isinstance(it, Inbox) else ""
-            it.send([{"key": key, "fate": "bad", "type": "t", "tenant": "acme", "text": text} for key in keys("bad", 5)])
+            it.send([{"key": key, "route": MAIN, "fate": "bad", "type": "t", "tenant": "acme", "text": text}
+                     for key in keys("bad", 5)])
             wait_until(lambda: it.dead() == dead, MINUTE, "all are dead")
             expect_health(it, f"after {dead} deaths", [status])
         require_arrival(it, it.emit(["good"]), "good events")
