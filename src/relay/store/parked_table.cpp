@@ -100,7 +100,7 @@ std::vector<ParkedRow> select_rows(const std::string &statement, const std::vect
 }
 
 // Runs the statement with the rows as an argument of jsonb_to_recordset, which takes about 4 kB for each.
-void write_in_pages(const std::string &statement, const std::string &relay, const std::map<EventId, ParkedRow> &rows)
+void write_in_pages(pg::Query<> &statement, int relay_id, const std::map<EventId, ParkedRow> &rows)
 {
     std::string json = "[";
     std::size_t count = 0;
@@ -129,16 +129,15 @@ void write_in_pages(const std::string &statement, const std::string &relay, cons
         other("blocking", row.blocking ? "true" : "false");
         json += '}';
         if (++count % page == 0 || count == rows.size())
-            pg::query(statement, {relay, std::exchange(json, "[") + "]"});
+            statement({relay_id, std::exchange(json, "[") + "]"});
     }
 }
 
-std::string array_of(const std::vector<EventId> &ids)
+std::vector<std::int64_t> values_of(const std::vector<EventId> &ids)
 {
-    std::string array = "{";
-    for (const EventId id : ids)
-        array.append(array.size() == 1 ? "" : ",").append(std::to_string(id.value));
-    return array + "}";
+    std::vector<std::int64_t> values(ids.size());
+    std::ranges::transform(ids, values.begin(), &EventId::value);
+    return values;
 }
 
 // Times are microseconds since 1970.
@@ -316,7 +315,7 @@ std::vector<ParkedRow> load_by_ids(int relay_id, const std::vector<EventId> &ids
         return {};
     return select_rows(ROW_COLUMNS " FROM unnest($2::bigint[]) AS wanted, LATERAL (SELECT *" PENDING_ROWS
                                    " AND id = wanted OFFSET 0) AS p",
-                       {std::to_string(relay_id), array_of(ids)});
+                       {std::to_string(relay_id), pg::array_text(values_of(ids))});
 }
 
 bool is_or_follows_parked(int relay_id, EventId id, const OrderingKey &key)
@@ -395,12 +394,13 @@ bool read_from_log(EventId id, const std::function<void(const log::EventView &)>
 
 void write_parked(int relay_id, const ParkedChanges &changes)
 {
-    const std::string relay = std::to_string(relay_id);
-    if (!changes.added().empty())
-        write_in_pages(add_rows(), relay, changes.added());
-    write_in_pages(change_rows, relay, changes.changed());
+    static pg::Query<> add(add_rows());
+    static pg::Query<> change(change_rows);
+    static pg::Query<> remove(remove_rows);
+    write_in_pages(add, relay_id, changes.added());
+    write_in_pages(change, relay_id, changes.changed());
     if (!changes.removed().empty())
-        pg::query(remove_rows, {relay, array_of(changes.removed())});
+        remove({relay_id, values_of(changes.removed())});
 }
 
 LOCKTAG lock_of_parked(int relay_id)
