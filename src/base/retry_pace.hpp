@@ -11,18 +11,20 @@
 
 namespace outbox {
 
-class RetryPace {
+// The smallest load must be too few to begin a backoff, which would return the rest untried. Rests end only at
+// multiples of the step, so that a reader whose every failure ends its load wakes up once for several failures.
+template <int FailuresPerSecond, std::size_t SmallestLoad, int StepMilliseconds>
+class BasicRetryPace {
   public:
     using Time = FailurePolicy::Time;
-    static constexpr std::size_t smallest_load = 16; // too few to begin a backoff, which would return the rest untried
-    static constexpr std::chrono::milliseconds time_per_failure{20};
+    static constexpr std::chrono::milliseconds time_per_failure{1000 / FailuresPerSecond};
     static constexpr std::chrono::milliseconds slow_failure{100};
     static constexpr auto burst_time = 100 * time_per_failure;
 
     // Both are for events that were parked, whether they had been tried before or not.
     void failed(Time now)
     {
-        load_ = smallest_load;
+        load_ = SmallestLoad;
         rests_until_ = std::clamp(rests_until_ + time_per_failure, now - burst_time, now + burst_time);
     }
     // Beside a slow failure, loading costs little. The caller can then choose among more events.
@@ -38,11 +40,19 @@ class RetryPace {
 
     std::size_t load_size(std::size_t wanted) const { return load_ == 0 ? wanted : std::min(load_, wanted); }
     // A longer rest is from a clock that was set back.
-    Time next_load(Time now) const { return rests_until_ > now + burst_time ? now : rests_until_; }
+    Time next_load(Time now) const
+    {
+        using Step = std::chrono::duration<std::int64_t, std::ratio<StepMilliseconds, 1000>>;
+        return rests_until_ > now + burst_time ? now : Time(std::chrono::ceil<Step>(rests_until_));
+    }
 
   private:
     std::size_t load_ = 0; // 0: no limit
     Time rests_until_{};
 };
+
+using RetryPace = BasicRetryPace<50, 16, 1>;
+// A failure ends a consumer's batch, so each costs a transaction, and the rest of its load was read in vain.
+using ConsumerPace = BasicRetryPace<10, 4, 500>;
 
 } // namespace outbox

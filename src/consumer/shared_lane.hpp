@@ -41,7 +41,7 @@ struct FailureHistory {
     TryOrder order;
     ProbeHints hints;
     Omissions omissions;
-    RetryPace pace;
+    ConsumerPace pace;
     FailingTenants tenants;
     std::int64_t parked_at_success = 0;
     bool has_failed_in_log = false; // the last untried event that failed was not parked
