@@ -42,6 +42,8 @@ class BatchReader {
     Batch read() &&
     {
         batch_.progress = log::load_progress(relay_.relay_id, batch_.lane).value_or(log::Progress{});
+        if (const std::optional<log::EventId> ahead = batch_.progress.position.ahead)
+            batch_.failures.delivered_probe = *ahead;
         update_summary();
         // After a recount, the summary may include the events of other lanes, which are not this lane's arrears.
         batch_.parked = relay_.lanes == 1 ? summary_.rows : std::min(summary_.rows, policy_.waiting());
@@ -66,6 +68,7 @@ class BatchReader {
     void reconsider_failures();
     // Parked events keep failing, so none is read now.
     bool rests() const { return batch_.failures.pace.next_load(now_) > now_; }
+    bool is_before_probe() const;
     std::int64_t room_to_park();
     bool read_probe();
     void read_in_order();
@@ -126,12 +129,21 @@ void BatchReader::update_summary()
     }
 }
 
+// A batch that passes the probe and then fails leaves its other events outstanding. The lane must not stop before
+// those, because no search offers them as probes again for a while.
+bool BatchReader::is_before_probe() const
+{
+    const log::Position &position = batch_.progress.position;
+    const auto &outstanding = position.outstanding.ranges();
+    return position.ahead || (!outstanding.empty() && outstanding.front().first < batch_.failures.delivered_probe);
+}
+
 // As in relay::Parking::full(), the lane may grow by max_parked after each success. It reads on to a delivered probe.
 std::int64_t BatchReader::room_to_park()
 {
     std::int64_t &at_success = batch_.failures.parked_at_success;
     at_success = std::min(at_success, summary_.rows);
-    return batch_.progress.position.ahead ? max_parked_ : at_success + max_parked_ - summary_.rows;
+    return is_before_probe() ? max_parked_ : at_success + max_parked_ - summary_.rows;
 }
 
 // An operator may have asked for retries, or removed the failed events. Or only another relay has changed.
@@ -184,7 +196,7 @@ void BatchReader::read_in_turns()
     summary_.none_due_until = {};
     if (!batch_.backs_off && read_other_tenants(std::nullopt))
         return read_log();
-    if (batch_.backs_off && batch_.progress.position.ahead && leap()) // the clients work, so the lane need not wait
+    if (batch_.backs_off && is_before_probe() && leap()) // the clients work, so the lane need not wait
         return;
     const relay::WallTime next_probe = TryOrder::take_turns(policy_, client_pace, now_, [&](Try kind) {
         read_turn(kind);

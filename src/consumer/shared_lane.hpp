@@ -44,6 +44,7 @@ struct FailureHistory {
     ConsumerPace pace;
     FailingTenants tenants;
     std::int64_t parked_at_success = 0;
+    log::EventId delivered_probe;   // the last one from the end of the log
     bool has_failed_in_log = false; // the last untried event that failed was not parked
 };
 
