@@ -127,13 +127,14 @@ def an_outage(world, it, key_count=5, meanwhile=lambda: None, at_last=lambda: No
     recover(world, it)
 
 
-def recover(world, it):
+def recover(world, it, real_seconds=0):
     """The first minute is skipped. The real seconds that remain are too few for these events at the pace of probes."""
     world.meet()
     it.set_outage(False)
     it.repair()
     deadline = world.now() + RECOVERY
-    advance(world, it, MINUTE, "key 0")
+    time.sleep(real_seconds)    # of that minute
+    advance(world, it, MINUTE - real_seconds, "key 0")
     require_arrival(it, it.good, "events of the outage", deadline - world.now())
     require_arrival(it, it.emit(keys("key", 200)), "events after the outage", deadline - world.now())
     expect_health(it, "after the outage", ["ok"])
@@ -225,7 +226,7 @@ def half_of_all_tries_fail(world, it, is_busy):
             world.disturb()
         advance_quietly(world, it, 20, "key 0")
     it.expect(it.failures(), "no try has failed")
-    recover(world, it)
+    recover(world, it, real_seconds=10)     # librdkafka repeats a denial until it refreshes the topic, by the steady clock
 
 
 def one_tenant_fails(world, it, is_busy):
