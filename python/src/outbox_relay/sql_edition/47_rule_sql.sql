@@ -1,0 +1,239 @@
+-- SQL in rules: records a "condition", "variant" or "enrich", and lets it follow migrations.
+--
+-- A function or a view would block ALTER COLUMN TYPE, and vanish with DROP ... CASCADE. So PostgreSQL parses the SQL only in a
+-- function that is rolled back. What stays is an "expression", a JSON object with these members:
+--
+--   parts       The SQL, with qualified names. Each part is a text, a column of the changed row, or a relation.
+--   relations   By recorded name, the tables and views that it reads, with the current names of their columns.
+--   reads       Whether its result can depend on other rows.
+--
+-- The changed row can be used only by its columns. Nothing could keep a renamed secret out of to_jsonb($1) - 'card'.
+
+CREATE OR REPLACE FUNCTION outbox.installer() RETURNS regrole LANGUAGE sql STABLE
+RETURN (SELECT nspowner::regrole FROM pg_namespace WHERE nspname = 'outbox');
+
+-- Always quoted, because PL/pgSQL reserves words that quote_ident() does not know.
+CREATE OR REPLACE FUNCTION outbox.quoted(name text) RETURNS text LANGUAGE sql IMMUTABLE RETURN '"' || replace(name, '"', '""') || '"';
+
+-- The SQL of a rule, by its path in the rule.
+CREATE OR REPLACE FUNCTION outbox.sql_of(rule jsonb) RETURNS TABLE (path text[], sql text) LANGUAGE sql IMMUTABLE AS $$
+    SELECT ARRAY[key], rule ->> key FROM unnest('{condition, variant}'::text[]) AS key WHERE rule -> key <> 'null'
+    UNION ALL
+    SELECT ARRAY['enrich', key], value FROM jsonb_each_text(nullif(rule -> 'enrich', 'null'))
+$$;
+
+-- The objects whose code can run when these are used, and what keeps the installer from using each, if anything.
+-- Planning a query runs the functions in a table's indexes and constraints, which its owner can add at any moment.
+CREATE OR REPLACE FUNCTION outbox.reached_objects(classes regclass[], objects oid[])
+    RETURNS TABLE (class regclass, object oid, obstacle text) LANGUAGE sql STABLE SET jit = off AS $$
+    WITH RECURSIVE reached (class, object) AS (
+        SELECT * FROM unnest(classes, objects)
+        UNION
+        SELECT next.* FROM reached, LATERAL (
+            SELECT refclassid::regclass, refobjid FROM pg_depend
+             WHERE classid = class AND objid = object AND class <> 'pg_class'::regclass AND NOT outbox.is_built_in(object)
+            UNION ALL SELECT 'pg_rewrite', oid FROM pg_rewrite WHERE class = 'pg_class'::regclass AND ev_class = object AND ev_type = '1'
+            UNION ALL SELECT 'pg_class', inhrelid FROM pg_inherits WHERE class = 'pg_class'::regclass AND inhparent = object
+            UNION ALL SELECT 'pg_type', atttypid FROM pg_type AS y JOIN pg_attribute ON attrelid = typrelid AND attnum > 0
+                       WHERE class = 'pg_type'::regclass AND y.oid = object) AS next)
+    SELECT class, object, pg_describe_object(class, object, 0) || CASE
+               WHEN NOT pg_has_role(coalesce(relowner, proowner, typowner), installer.oid, 'MEMBER') THEN ' belongs to another role'
+               WHEN relpersistence = 't' THEN ' is temporary'
+               WHEN relrowsecurity AND NOT (rolsuper OR rolbypassrls)
+                    AND (relforcerowsecurity OR NOT pg_has_role(installer.oid, relowner, 'USAGE')) THEN ' has row security'
+               WHEN c.oid = ANY (objects) AND NOT (has_table_privilege(installer.oid, c.oid, 'SELECT')
+                                                   AND has_schema_privilege(installer.oid, relnamespace, 'USAGE'))
+               THEN ' is not readable for role ' || rolname END
+      FROM reached JOIN pg_roles AS installer ON installer.oid = outbox.installer()
+      LEFT JOIN LATERAL (SELECT * FROM pg_class WHERE class = 'pg_class'::regclass AND oid = object OFFSET 0) AS c ON true
+      LEFT JOIN LATERAL (SELECT proowner FROM pg_proc WHERE class = 'pg_proc'::regclass AND oid = object OFFSET 0) AS p ON true
+      LEFT JOIN LATERAL (SELECT typowner FROM pg_type WHERE class = 'pg_type'::regclass AND oid = object OFFSET 0) AS y ON true
+$$;
+
+CREATE OR REPLACE FUNCTION outbox.obstacle_in(class regclass, objects oid[]) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT min(obstacle) FROM outbox.reached_objects(array_fill(class, ARRAY[cardinality(objects)]), objects));
+
+-- Returns the function's body as PostgreSQL prints it, its parse tree, and the relations and columns that it uses.
+-- Names are looked up as in the extension: in the table's schema, and in those of its columns' types.
+CREATE OR REPLACE FUNCTION outbox.try_sql(target regclass, body text, OUT printed text, OUT tree text, OUT used pg_depend[],
+                                          OUT obstacle text)
+    LANGUAGE plpgsql SET TimeZone = 'UTC' SET DateStyle = 'ISO' SET IntervalStyle = 'postgres' SET extra_float_digits = 1
+    SET bytea_output = 'hex' SET lc_monetary = 'C' SET standard_conforming_strings = on AS $$
+DECLARE
+    command CONSTANT text := format('CREATE FUNCTION outbox.trial(%1$s, %1$s) RETURNS int RETURN %2$s', target, body);
+    path CONSTANT text := concat_ws(', ', quote_ident((outbox.name_of(target))[1]), (
+        SELECT string_agg(DISTINCT typnamespace::regnamespace::text, ', ') FROM unnest(outbox.columns_of(target))
+          JOIN pg_type AS y ON y.oid = base_type WHERE typtype = 'b' AND NOT outbox.is_built_in(base_type)), 'pg_temp');
+    trial oid;
+BEGIN
+    PERFORM set_config('search_path', path, true);
+    EXECUTE command;
+    SET LOCAL search_path = pg_catalog, pg_temp;
+    trial := to_regproc('outbox.trial');
+    used := ARRAY(SELECT d FROM pg_depend AS d WHERE classid = 'pg_proc'::regclass AND objid = trial);
+    SELECT min(o.obstacle) INTO obstacle FROM unnest(used), outbox.obstacle_in(refclassid, ARRAY[refobjid]) AS o (obstacle)
+     WHERE refclassid <> 'pg_class'::regclass AND refobjid <> (SELECT reltype FROM pg_class WHERE oid = target);
+    SET LOCAL quote_all_identifiers = on;
+    SELECT pg_get_function_sqlbody(trial), prosqlbody INTO printed, tree FROM pg_proc WHERE oid = trial;
+    RAISE SQLSTATE 'OB000';
+EXCEPTION WHEN SQLSTATE 'OB000' THEN
+    NULL;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.refuse_sql(key text, problem text, advice text) RETURNS text LANGUAGE sql
+RETURN outbox.fail('invalid_parameter_value', format('SQL of rule key "%s" cannot be used: %s', key, problem), advice);
+
+-- The catalog records no dependency on a built-in function, so this reads the parse tree.
+CREATE OR REPLACE FUNCTION outbox.check_tree(key text, tree text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    volatility CONSTANT "char" := (
+        SELECT max(provolatile::text) FROM regexp_matches(tree, ':(?:op)?funcid ([0-9]+)', 'g') AS m JOIN pg_proc ON oid = m[1]::oid);
+BEGIN
+    IF key = 'condition' AND (volatility <> 'i' OR tree ~ '[{]SQLVALUEFUNCTION |[{]SUBLINK .*[{]SUBLINK ') THEN
+        PERFORM outbox.refuse_sql(key, 'it is not immutable', 'Use only the row''s columns, and immutable functions and operators.');
+    ELSIF volatility = 'v' OR tree ~ ':hasForUpdate true' THEN
+        PERFORM outbox.refuse_sql(key, 'it locks rows, or calls a volatile function', 'Declare a function STABLE if it only reads.');
+    ELSIF split_part(tree, ':cteList', 1) ~ ':has(Aggs|WindowFuncs|TargetSRFs) true' THEN
+        PERFORM outbox.refuse_sql(key, 'it does not return one value', 'Aggregate a set in a subquery, such as ARRAY(SELECT ...).');
+    END IF;
+END $$;
+
+-- "own" is the name under which a condition sees its table.
+CREATE OR REPLACE FUNCTION outbox.parts_of_sql(key text, printed text, own text, relations jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    name CONSTANT text := '"(?:[^"]|"")*"';
+    row_prefix CONSTANT text := '[(](?:[$][12]|COALESCE[(][$]1, [$]2[)]|COALESCE[(][$]2, [$]1[)])[)][.]';
+    parts jsonb := '[]';
+    m text[];
+BEGIN
+    FOR m IN SELECT regexp_matches(printed, format(
+        $re$('(?:[^']|'')*'|(%2$s)(%1$s)|([(][$][12] IS NULL[)])|(::|COLLATE |ONLY )?(%1$s(?:[.]%1$s)*)([(]|[.][*]| %1$s)?|[^'"$(:CO]+|.)$re$,
+        name, row_prefix), 'g') LOOP
+        IF m[1] = '$' OR m[6] = own AND m[7] = '.*' THEN
+            PERFORM outbox.refuse_sql(key, 'it uses the whole row', 'Use its columns, as in (coalesce($1, $2)).id.');
+        END IF;
+        parts := parts || CASE
+            WHEN m[1] ^@ chr(39) THEN to_jsonb(quote_literal(replace(substr(left(m[1], -1), 2), chr(39) || chr(39), chr(39))))
+            WHEN coalesce(m[2], m[4]) IS NOT NULL
+            THEN jsonb_strip_nulls(jsonb_build_object('row', coalesce(m[2], m[4]), 'column', (parse_ident(m[3]))[1]))
+            WHEN m[5] <> 'ONLY ' OR m[7] = '(' THEN to_jsonb(m[1])
+            WHEN m[6] ^@ (own || '.') THEN jsonb_build_object('row', '', 'column', (parse_ident(m[6]))[2])
+            WHEN jsonb_exists(relations, m[6])
+            THEN jsonb_build_object('relation', m[6], 'only', m[5], 'alias', coalesce(m[7], ' ' || outbox.quoted((parse_ident(m[6]))[2])))
+            ELSE to_jsonb(m[1]) END;
+    END LOOP;
+    RETURN parts;
+END $$;
+
+-- PostgreSQL does not list the columns of a whole row, so all count as used if the SQL has one.
+CREATE OR REPLACE FUNCTION outbox.relations_in(used pg_depend[], printed text) RETURNS jsonb LANGUAGE sql
+RETURN (SELECT coalesce(jsonb_object_agg(name, jsonb_build_object(
+                   'name', name, 'identity', outbox.identity_of(relation),
+                   'columns', (SELECT coalesce(jsonb_object_agg(attname, jsonb_build_object('name', attname, 'number', attnum)), '{}')
+                                 FROM pg_attribute WHERE attrelid = relation AND NOT attisdropped
+                                  AND (attnum = ANY (numbers) OR attnum > 0 AND strpos(printed, '".*') > 0)))), '{}')
+          FROM (SELECT refobjid, array_agg(refobjsubid) FROM unnest(used) WHERE refclassid = 'pg_class'::regclass GROUP BY 1)
+                   AS r (relation, numbers),
+               concat_ws('.', outbox.quoted((outbox.name_of(relation))[1]), outbox.quoted((outbox.name_of(relation))[2])) AS name
+         WHERE strpos(printed, name) > 0);
+
+CREATE OR REPLACE FUNCTION outbox.record_sql(target regclass, key text, sql text) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    is_condition CONSTANT boolean := key = 'condition';
+    own CONSTANT text := CASE WHEN is_condition THEN outbox.quoted((outbox.name_of(target))[2]) END;
+    trial record;
+    printed text;
+    relations jsonb := '{}';
+BEGIN
+    -- The line break ends a comment. The last words show that the text has not left its parentheses.
+    SELECT * INTO trial FROM outbox.try_sql(target, format(
+        CASE WHEN is_condition THEN 'num_nulls(EXISTS (SELECT FROM %2$s WHERE (%1$s)), %3$L)' ELSE 'num_nulls(pg_typeof((%1$s)), %3$L)' END,
+        sql || chr(10), target, 'the end'));
+    printed := substring(trial.printed FROM format($re$^RETURN "num_nulls"[(]%s, 'the end'[)]\Z$re$, CASE
+        WHEN is_condition THEN '[(]EXISTS [(] *SELECT[[:space:]]+FROM (?:"(?:[^"]|"")*"[.]?){2}[[:space:]]+WHERE (.*)[)][)]'
+        ELSE '"pg_typeof"[(](.*)[)]' END));
+    IF printed IS NULL THEN
+        PERFORM outbox.refuse_sql(key, 'it is more than one expression', 'Balance its parentheses.');
+    ELSIF trial.obstacle IS NOT NULL THEN
+        PERFORM outbox.refuse_obstacle(target, trial.obstacle);
+    ELSIF NOT is_condition THEN
+        relations := outbox.relations_in(trial.used, printed);
+    END IF;
+    PERFORM outbox.check_tree(key, trial.tree);
+    RETURN jsonb_build_object('parts', outbox.parts_of_sql(key, printed, own, relations), 'relations', relations,
+                              'reads', relations <> '{}' OR EXISTS (SELECT FROM unnest(trial.used) WHERE refclassid = 'pg_proc'::regclass));
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.refuse_obstacle(target regclass, obstacle text) RETURNS text LANGUAGE sql STRICT
+RETURN outbox.fail('insufficient_privilege', format('rule of table %s cannot run: %s', target, obstacle),
+                   format('A rule runs as role %s. It must be able to read all rows, and uses only the objects of that role, '
+                          || 'its members and superusers.', outbox.installer()));
+
+-- A relation whose columns were renamed becomes a subquery with the recorded names.
+CREATE OR REPLACE FUNCTION outbox.relation_sql(relation jsonb, only_sql text) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT CASE WHEN bool_or(key <> value ->> 'name')
+                    THEN format('(SELECT %s FROM %s%s)', string_agg(format('%I AS %I', value ->> 'name', key), ', '
+                                                                    ORDER BY value -> 'number'), only_sql, relation ->> 'name')
+                    ELSE concat(only_sql, relation ->> 'name') END
+          FROM jsonb_each(relation -> 'columns'));
+
+-- "forms" maps each way to name the changed row to a format for its column. Without it, the result is SQL for a rule.
+CREATE OR REPLACE FUNCTION outbox.expression_sql(expression jsonb, forms jsonb DEFAULT '{}') RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT string_agg(CASE WHEN jsonb_typeof(part) = 'string' THEN part #>> '{}'
+                               WHEN jsonb_exists(part, 'row')
+                               THEN format(coalesce(forms ->> (part ->> 'row'), (part ->> 'row') || '%s'), outbox.quoted(part ->> 'column'))
+                               ELSE outbox.relation_sql(expression -> 'relations' -> (part ->> 'relation'), part ->> 'only')
+                                    || (part ->> 'alias') END, '' ORDER BY place)
+          FROM jsonb_array_elements(expression -> 'parts') WITH ORDINALITY AS p (part, place));
+
+-- The columns of the changed row that these expressions use. One that was dropped is null.
+CREATE OR REPLACE FUNCTION outbox.row_columns_in(expressions jsonb) RETURNS text[] LANGUAGE sql STABLE
+RETURN ARRAY(SELECT DISTINCT name #>> '{}' FROM jsonb_path_query(expressions, '$.*.parts[*].column') AS name);
+
+-- The table with this identity, unless it was dropped, or this is a restored database.
+CREATE OR REPLACE FUNCTION outbox.table_with(identity text) RETURNS regclass LANGUAGE sql
+RETURN (SELECT relation FROM CAST(split_part(identity, '/', 2) AS oid) AS relation
+         WHERE outbox.identity_of(relation) = identity AND outbox.name_of(relation) IS NOT NULL);
+
+-- As in the extension, a table that has taken the name replaces the recorded one. Its columns are known only by their names.
+-- A dropped column keeps its number, so that no later column of its name takes its place.
+CREATE OR REPLACE FUNCTION outbox.followed_relation(was jsonb) RETURNS jsonb LANGUAGE sql
+RETURN (SELECT CASE WHEN relation IS NULL THEN was ELSE jsonb_build_object(
+                   'name', concat_ws('.', outbox.quoted((outbox.name_of(relation))[1]), outbox.quoted((outbox.name_of(relation))[2])),
+                   'identity', outbox.identity_of(relation),
+                   'columns', (SELECT coalesce(jsonb_object_agg(key, jsonb_build_object('number', number, 'name', CASE
+                                   WHEN has_column_privilege(relation, number::smallint, 'SELECT') IS NOT NULL
+                                   THEN (pg_identify_object_as_address('pg_class'::regclass, relation, number)).object_names[3] END)), '{}')
+                                 FROM jsonb_each(was -> 'columns'), coalesce(
+                                     CASE WHEN outbox.identity_of(relation) = was ->> 'identity' THEN (value ->> 'number')::int END,
+                                     (SELECT attnum FROM pg_attribute WHERE attrelid = relation AND attname = (value ->> 'name')::name))
+                                     AS number)) END
+          FROM coalesce(to_regclass(was ->> 'name'), outbox.table_with(was ->> 'identity')) AS relation);
+
+CREATE OR REPLACE FUNCTION outbox.followed_expression(was jsonb, current_names jsonb) RETURNS jsonb LANGUAGE sql
+RETURN was || jsonb_build_object(
+    'parts', (SELECT jsonb_agg(CASE WHEN part -> 'column' IS NULL THEN part
+                                    ELSE part || jsonb_build_object('column', current_names -> (part ->> 'column')) END ORDER BY place)
+                FROM jsonb_array_elements(was -> 'parts') WITH ORDINALITY AS p (part, place)),
+    'relations', (SELECT coalesce(jsonb_object_agg(key, outbox.followed_relation(value)), '{}') FROM jsonb_each(was -> 'relations')));
+
+-- What a generated function assumes about the other tables that it reads. The names come from the catalog cache, as in columns_of().
+CREATE OR REPLACE FUNCTION outbox.traits_of_reads(relations regclass[]) RETURNS text LANGUAGE sql
+RETURN (SELECT outbox.digest(string_agg(concat(
+                   outbox.identity_of(relation), outbox.name_of(relation),
+                   (SELECT (relowner, relacl, relrowsecurity, relforcerowsecurity) FROM pg_class WHERE oid = relation),
+                   ARRAY(SELECT ((pg_identify_object_as_address('pg_class'::regclass, relation, attnum)).object_names[3], atttypid)
+                           FROM pg_attribute WHERE attrelid = relation AND attnum > 0 ORDER BY attnum)), ',' ORDER BY relation))
+          FROM unnest(relations) AS relation);
+
+-- IMMUTABLE as cached_fingerprint() is. Each relation must be a constant of its own.
+CREATE OR REPLACE FUNCTION outbox.cached_traits_of_reads(VARIADIC relations regclass[]) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN outbox.traits_of_reads(relations);
+END $$;
+
+-- A list's table: a name without quotes in the tracked table's schema, or a name as in SQL.
+CREATE OR REPLACE FUNCTION outbox.table_named(name text, target regclass) RETURNS regclass LANGUAGE sql STABLE
+RETURN to_regclass(CASE WHEN name !~ '[."]' THEN format('%I.%I', (outbox.name_of(target))[1], name)
+                        WHEN cardinality(parse_ident(name)) = 1 THEN format('%I.%s', (outbox.name_of(target))[1], name) ELSE name END);
+
