@@ -1,10 +1,19 @@
 """A session in either edition, for the tests of rules that hold in both."""
 
+import itertools
+import json
 from contextlib import contextmanager
+
+import psycopg
 
 from harness import sql_edition
 
 EDITIONS = ("extension", "SQL edition")
+SALT = "pepper"
+EVENTS = """SELECT payload::text, event_type, entity_type, entity_id, ordering_key, workspace_id, project_id, initiator_id,
+                   initiator_type, schema_version, headers FROM outbox.event
+             WHERE event_type <> 'outbox.uncaptured' OR payload #>> '{data,inserted}' IS NOT NULL     -- only the extension sees DDL
+             ORDER BY id OFFSET %s"""
 
 
 class Edition:
@@ -39,3 +48,51 @@ def connected(make_server, name):
         pg, user = sql_edition.install(sql_edition.stock_server(make_server)), "ann"
     with pg.connect(user=user) as session:
         yield Edition(pg, session)
+
+
+class Editions:
+    def __init__(self, native, edition):
+        self.sessions = native, edition
+        self.compared = 0
+
+    def attempt(self, sql):
+        """Runs it in both, and returns their common rows or SQLSTATE."""
+        native, edition = (self._outcome(session, sql) for session in self.sessions)
+        assert edition == native, sql
+        return native
+
+    def run(self, sql):
+        print(sql)
+        for session in self.sessions:
+            session.execute(sql)
+
+    def compare(self, in_any_order=False):
+        """Ignores the whitespace of payloads, and on request the order of their members."""
+        members = dict if in_any_order else tuple
+        native, edition = ([(json.loads(payload, object_pairs_hook=members, parse_float=lambda text: {text}), *fields)
+                            for payload, *fields in session.execute(EVENTS, (self.compared,))] for session in self.sessions)
+        for expected, found in itertools.zip_longest(native, edition):
+            assert found == expected, f"\nSQL edition: {found}\nextension:   {expected}"
+        self.compared += len(native)
+
+    @staticmethod
+    def _outcome(session, sql):
+        try:
+            cursor = session.execute(sql)
+        except psycopg.Error as error:
+            print(sql, error, sep="\n")
+            return error.sqlstate
+        return cursor.fetchall() if cursor.description else None
+
+
+@contextmanager
+def side_by_side(start_installed):
+    """The ordinary role `ann` in two databases of one server, which have one edition each."""
+    pg = start_installed(outbox_relay__databases="none", outbox_relay__mask_salt=SALT)
+    pg.execute("""CREATE ROLE ann LOGIN; ALTER DATABASE postgres OWNER TO ann;
+                  SELECT outbox.grant_access('ann', 'migration', 'application', 'testing', 'operator');
+                  GRANT EXECUTE ON FUNCTION outbox.grant_access TO ann""")
+    pg.execute("CREATE DATABASE app OWNER ann")
+    with pg.connect(user="ann", prepare_threshold=None) as native, pg.connect("app", "ann", prepare_threshold=None) as edition:
+        edition.execute(f"{sql_edition.SCRIPT} SELECT outbox.set_mask_salt('{SALT}')")
+        yield Editions(native, edition)

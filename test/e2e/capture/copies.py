@@ -75,7 +75,8 @@ def random_ddl(rng, is_extension):
         "ALTER TABLE t ALTER n TYPE int USING n + 100"] * is_extension])
 
 
-@pytest.mark.parametrize("name, key", [("extension", ""), ("extension", "DEFERRABLE INITIALLY DEFERRED"), ("SQL edition", "")])
+@pytest.mark.parametrize("key", ["", "DEFERRABLE INITIALLY DEFERRED"])
+@pytest.mark.parametrize("name", editions.EDITIONS)
 def test_a_receiver_ends_equal_to_the_table_or_is_told(make_server, note, name, key):
     seed = seeds.chosen()
     rng, is_extension = random.Random(seed), name == "extension"

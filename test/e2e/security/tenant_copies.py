@@ -12,11 +12,11 @@ from harness.waiting import wait_until
 
 TAGS = "ARRAY(SELECT tag FROM tags WHERE t_id = (coalesce($1, $2)).id)"
 ENRICH = {"tags": TAGS, "same": "(SELECT note FROM {table} WHERE id = (coalesce($1, $2)).id)", "was": "$2.note"}
-OF_BOTH_EDITIONS = {"plain": {}, "hidden": {"exclude": ["workspace_id", "project_id"], "ordering_key": "workspace_id"}}
+OF_BOTH_EDITIONS = {"plain": {}, "hidden": {"exclude": ["workspace_id", "project_id"], "ordering_key": "workspace_id"},
+                    "merged": {"coalesce": True}, "listed": {"lists": {"tags": {"table": "tags", "key": "t_id", "value": "tag"}}},
+                    "merged_enriched": {"enrich": ENRICH, "coalesce": True}}
 RULES = OF_BOTH_EDITIONS | {
-    "merged": {"coalesce": True}, "listed": {"lists": {"tags": {"table": "tags", "key": "t_id", "value": "tag"}}},
     "enriched": {"enrich": ENRICH, "serialize": True}, "at_commit": {"enrich": ENRICH, "serialize": "commit"},
-    "merged_enriched": {"enrich": ENRICH, "coalesce": True},
     "queried": {"serialize": "commit", "data_query": f"""SELECT {TAGS} AS tags, $2.note AS was,
                     (SELECT note FROM {{table}} WHERE id = (coalesce($1, $2)).id) AS note"""}}
 TENANTS = [{"workspace_id": 1}, {"workspace_id": 2}, {"project_id": 1}, {"workspace_id": 2, "project_id": 2}]
@@ -79,7 +79,8 @@ def test_each_copy_ends_equal_to_its_tenants_rows(brokerless, make_server, recei
     seed, rules, webhooks = seeds.chosen(), RULES, {}
     chance = random.Random(seed)
     if edition == "SQL edition":
-        source, rules = sql_edition.install(sql_edition.stock_server(make_server)), OF_BOTH_EDITIONS
+        source = sql_edition.install(sql_edition.stock_server(make_server))
+        rules = OF_BOTH_EDITIONS | {"enriched": {"enrich": ENRICH}}
         sql_edition.pull(pg, source)
     source.execute("CREATE TABLE tags (t_id int, tag text, PRIMARY KEY (t_id, tag))")
     for table, rule in rules.items():

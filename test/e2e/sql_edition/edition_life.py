@@ -34,8 +34,9 @@ def test_what_it_lacks_is_an_error_or_on_request_a_warning(pg):
     with pg.connect(user="ann") as ann:
         warnings = warnings_of(ann)
         ann.execute(TABLE)
-        lacking = {'"coalesce"': call("track", "t", {"coalesce": True}), '"mask"': call("track", "t", {"mask": {"note": "null"}}),
-                   '"condition"': call("track", "t", {"condition": "id < 0", "mask": None}),
+        lacking = {'"serialize"': call("track", "t", {"serialize": True}),
+                   '"data_query"': call("track", "t", {"data_query": "SELECT 1"}),
+                   '"previous_query"': call("track", "t", {"previous_query": "SELECT 1", "data_query": None}),
                    "create_relay": "SELECT outbox.create_relay('r')"}
         for number, (name, sql) in enumerate(lacking.items()):
             with pytest.raises(psycopg.errors.FeatureNotSupported, match=f"does not support .*{name}.*\nHINT"):
@@ -43,7 +44,7 @@ def test_what_it_lacks_is_an_error_or_on_request_a_warning(pg):
             ann.execute(f"BEGIN; SET LOCAL outbox.on_unsupported = warn; {sql}; COMMIT")
             ann.execute(f"INSERT INTO t VALUES ({number}); TRUNCATE t")
             assert name in warnings[number]
-        ann.execute(call("alter_rule", "t", {"condition": None}) + "; INSERT INTO t VALUES (9)")
+        ann.execute(call("alter_rule", "t", {"previous_query": None}) + "; INSERT INTO t VALUES (9)")
         assert take(ann, "entity_id") == ["0", None, "9"]
 
 

@@ -5,17 +5,14 @@ import json
 import random
 from collections import Counter
 
-import psycopg
 import pytest
 from psycopg.sql import quote
 
-from harness import seeds, session_settings, sql_edition
+from harness import seeds, session_settings
+from harness.editions import side_by_side
 from harness.sql_edition import call
 from harness.trigger_cases import ISSUE_CHANGES, ISSUES, RULES, SOFT_DELETE_COLUMNS
 
-EVENTS = """SELECT payload::text, event_type, entity_type, entity_id, ordering_key, workspace_id, project_id, initiator_id,
-                   initiator_type, schema_version, headers FROM outbox.event
-             WHERE event_type <> 'outbox.uncaptured' ORDER BY id OFFSET %s"""     # only the extension sees DDL
 OWN_TYPES = """CREATE TYPE mood AS ENUM ('low', 'a "b"', 'NULL'); CREATE TYPE pair AS (n int, mood mood);
                CREATE DOMAIN amount AS bigint; CREATE DOMAIN flag AS boolean; CREATE DOMAIN raised_flag AS flag DEFAULT true"""
 VALUES = {
@@ -32,49 +29,9 @@ NAMES = ["deleted_at", "workspace_id", "project_id", "initiator_id", "data", "ev
          "payload", "event_id", "a'b\"c\\", "$$ %s $1", "x\n-- Tracking: y"]
 
 
-class Editions:
-    def __init__(self, native, edition):
-        self.sessions = native, edition
-        self.compared = 0
-
-    def attempt(self, sql):
-        """Runs it in both, and returns their common rows or SQLSTATE."""
-        native, edition = (self._outcome(session, sql) for session in self.sessions)
-        assert edition == native, sql
-        return native
-
-    def run(self, sql):
-        print(sql)
-        for session in self.sessions:
-            session.execute(sql)
-
-    def compare(self, in_any_order=False):
-        """Ignores the whitespace of payloads, and on request the order of their members."""
-        members = dict if in_any_order else tuple
-        native, edition = ([(json.loads(payload, object_pairs_hook=members, parse_float=lambda text: {text}), *fields)
-                            for payload, *fields in session.execute(EVENTS, (self.compared,))] for session in self.sessions)
-        for expected, found in itertools.zip_longest(native, edition):
-            assert found == expected
-        self.compared += len(native)
-
-    @staticmethod
-    def _outcome(session, sql):
-        try:
-            cursor = session.execute(sql)
-        except psycopg.Error as error:
-            print(sql, error, sep="\n")
-            return error.sqlstate
-        return cursor.fetchall() if cursor.description else None
-
-
 @pytest.fixture
 def both(start_installed):
-    pg = start_installed(outbox_relay__databases="none")
-    pg.execute("CREATE ROLE ann LOGIN")
-    pg.execute("CREATE DATABASE app OWNER ann")
-    with pg.connect(prepare_threshold=None) as native, pg.connect("app", "ann", prepare_threshold=None) as edition:
-        edition.execute(sql_edition.SCRIPT)
-        editions = Editions(native, edition)
+    with side_by_side(start_installed) as editions:
         editions.run(OWN_TYPES)
         yield editions
 
@@ -113,7 +70,9 @@ class RandomTable:
             "entity_id": ["team", self.key], "ordering_key": choice(["team", [self.key, "team"]]), "watch": self._some(),
             "ignore": self._some(), "excluded_changes": True, "soft_delete": self._some()[0], "workspace_id": self._some()[0],
             "project_id": None, "initiator_id": self._some(), "initiator_id_setting": "app.person",
-            "initiator_type_setting": ["app.unset", "app.kind"],
+            "initiator_type_setting": ["app.unset", "app.kind"], "coalesce": choice([True, None]),
+            "mask": {self._some()[0]: choice(["null", "redact", "sha256"])}, "condition": choice([None, f"{self.key} % 4 > 0"]),
+            "variant": f"CASE WHEN (coalesce($1, $2)).{self.key} % 2 = 0 THEN 'even' END", "enrich": {"was": f"$2.{self.key}"},
         }
         hiding = choice([{}, {"columns": self._some(), "exclude": None}, *2 * [{"columns": None, "exclude": self._some()}]])
         return hiding | {key: value for key, value in keys.items() if self.rng.random() < share}
@@ -221,6 +180,14 @@ BAD_RULES = [
     {"exclude": {"a": 1}}, {"exclude": [["a"]]}, {"exclude": [None]}, {"exclude": ["a", "A"]}, {"exclude": "gone"},
     {"exclude": "bb"}, {"exclude": ["id", "a", "Bb", "bB"]}, {"soft_delete": ["a"]}, {"columns": "a", "exclude": "id"},
     {"numbers": 1}, {"watch": "a", "ignore": "a"}, {"excluded_changes": True}, {"verbs": None}, {"verbs": {"upsert": "x"}},
+    {"mask": {"id": "null"}}, {"mask": {"a": "md5"}}, {"mask": {"gone": "null"}}, {"mask": ["a"]}, {"condition": 1},
+    {"condition": "gone"}, {"condition": "id"}, {"condition": "now() > '2020-01-01'"}, {"condition": "t IS NULL"},
+    {"condition": "id >"}, {"variant": "random()"}, {"variant": "generate_series(1, 2)"}, {"variant": "SELECT x FROM gone"},
+    {"variant": "$1.gone"}, {"enrich": {"a": "1"}}, {"enrich": {"": "1"}}, {"enrich": {"b": 1}},
+    {"coalesce": True, "entity_id": "a"}, {"coalesce": 7}, {"lists": []}, {"lists": {"l": {"table": "keyless", "key": "id"}}},
+    *({"lists": {"l": {"table": "keyless", "key": "id", "value": "id"} | change}} for change in (
+        {"table": "gone"}, {"table": "v"}, {"key": "gone"}, {"table": "t", "key": "a"}, {"table": "t", "key": ["id", "a"]},
+        {"table": "t", "mask": {"a": "null"}}, {"other": 1}, {"condition": "gone"})),
     {"verbs": {"insert": 1}}, {"verbs": dict.fromkeys(["insert", "update", "delete"])}, {"initiator_id_setting": []},
 ]
 BAD_CALLS = [

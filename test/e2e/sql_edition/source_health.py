@@ -79,7 +79,7 @@ def test_a_changed_key_is_reported_before_and_after_a_write_and_no_lock_is_await
     ((_, repair),) = blocks(problem_sections()["rule needs review"])
     assert capture_problems(pg, repair.replace("issues", "t")) == []
     assert pg.value("SELECT hidden FROM outbox.rules") == ["api_token"]
-    assert capture_problems(pg, "SET outbox.on_unsupported = warn;" + call("track", "t", {"condition": "id > 0"})) == [
+    assert capture_problems(pg, "SET outbox.on_unsupported = warn;" + call("track", "t", {"data_query": "SELECT 1"})) == [
         "degraded | capture disabled | table public.t: its rule has an unsupported key that can hide data, so it makes no events"]
     keyless = call("track", "t", {"columns": ["id"], "condition": None}) + "; ALTER TABLE t DROP id"
     assert capture_problems(pg, keyless)[0] == (

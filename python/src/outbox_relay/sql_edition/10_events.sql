@@ -70,8 +70,11 @@ BEGIN
     -- Each expression has a fixed cost, so this is one. CASE evaluates its condition first.
     ignored := CASE WHEN callers_value IS NULL THEN NULL
                     WHEN nextval('outbox.lastval') IS NOT NULL THEN setval('outbox.lastval', callers_value) END;
-    IF id % 10000 = 0 THEN
-        PERFORM outbox.warn_of_backlog();
+    IF id % 10000 = 0 OR current_setting('outbox.staged', true) <> '' THEN
+        PERFORM outbox.warn_of_backlog() WHERE id % 10000 = 0;
+        -- The event must follow the staged changes, so the flush gives it a later id.
+        ignored := CASE WHEN outbox.last_staged() IS NOT NULL
+                        THEN length(outbox.stage_fields(jsonb_build_object('kind', 'event', 'event', id))) END;
     END IF;
     RETURN id;
 END $$;
@@ -180,7 +183,4 @@ BEGIN
     RETURN event_id;
 END $$;
 COMMENT ON FUNCTION outbox.emit IS 'Writes a custom event in the current transaction, and returns its ID.';
-
-CREATE OR REPLACE FUNCTION outbox.flush() RETURNS bigint LANGUAGE sql RETURN 0;
-COMMENT ON FUNCTION outbox.flush IS 'Does nothing, because no event of the SQL edition waits for the commit.';
 

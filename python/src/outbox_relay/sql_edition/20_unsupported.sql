@@ -25,7 +25,6 @@ BEGIN
     FOR missing IN SELECT * FROM (VALUES
         ('adopt', $$target regclass, options jsonb DEFAULT '{}'$$, 'jsonb', 'Let the second server pull that table.'),
         ('apply_config', 'config jsonb, dry_run boolean DEFAULT false, prune boolean DEFAULT false', 'text', on_second_server),
-        ('capture_off', 'reason text DEFAULT NULL', 'text', 'Disable the trigger "!outbox_capture" within the transaction.'),
         ('create_inbox', 'name text, options jsonb', 'jsonb', on_second_server),
         ('create_relay', $$name text, options jsonb DEFAULT '{}'$$, 'jsonb', on_second_server),
         ('create_webhook', $$name text, url text, options jsonb DEFAULT '{}'$$, 'jsonb', on_second_server),

@@ -146,13 +146,14 @@ RETURN (SELECT array_agg(c.name ORDER BY place)
                    SELECT FROM pg_constraint WHERE conrelid = target AND contype = 'n' AND NOT convalidated AND conkey[1] = attnum))
          ORDER BY bool_or(indisprimary) DESC, bool_or(indisreplident) DESC, indexrelid LIMIT 1);
 
--- Whether these columns are unique at every moment. As in the extension, those that partition the table need not be among them.
+-- Whether these columns are unique at every moment (true), only at the commit (false), or not at all (null).
+-- As in the extension, those that partition the table need not be among them.
 CREATE OR REPLACE FUNCTION outbox.is_immediate_key(target regclass, numbers int[]) RETURNS boolean LANGUAGE sql STABLE
-RETURN EXISTS (
-    SELECT FROM pg_index CROSS JOIN unnest(indkey) WITH ORDINALITY AS k (number, place)
-      LEFT JOIN pg_attribute ON attrelid = target AND attnum = number LEFT JOIN pg_partitioned_table ON partrelid = target
-     WHERE indrelid = target AND indisunique AND indimmediate AND indisvalid AND indpred IS NULL AND place <= indnkeyatts
-     GROUP BY indexrelid HAVING bool_and((attnotnull AND (number = ANY (numbers) OR number = ANY (partattrs))) IS TRUE));
+RETURN (SELECT indimmediate FROM pg_index CROSS JOIN unnest(indkey) WITH ORDINALITY AS k (number, place)
+          LEFT JOIN pg_attribute ON attrelid = target AND attnum = number LEFT JOIN pg_partitioned_table ON partrelid = target
+         WHERE indrelid = target AND indisunique AND indisvalid AND indpred IS NULL AND place <= indnkeyatts
+         GROUP BY indexrelid, indimmediate
+        HAVING bool_and((attnotnull AND (number = ANY (numbers) OR number = ANY (partattrs))) IS TRUE) ORDER BY 1 DESC LIMIT 1);
 
 -- Column numbers keep their meaning for as long as this stays the same. A restore into another cluster can repeat an OID.
 CREATE OR REPLACE FUNCTION outbox.identity_of(target regclass) RETURNS text LANGUAGE sql

@@ -9,17 +9,20 @@ CREATE OR REPLACE FUNCTION outbox.rule_keys() RETURNS TABLE (key text, kind text
         ('{schema_version}',                                'string',      true,  'null'),
         ('{verbs}',                                         'verbs',       false, NULL),
         ('{numbers}',                                       'numbers',     false, '"number"'),
-        ('{excluded_changes}',                              'flag',        true,  NULL),
+        ('{excluded_changes, coalesce}',                    'flag',        true,  NULL),
         ('{soft_delete, workspace_id, project_id}',         'column',      true,  'null'),
         ('{entity_id}',                                     'columns',     false, NULL),
         ('{ordering_key, initiator_id}',                    'columns',     true,  'null'),
         ('{columns, exclude, watch, ignore}',               'column list', true,  'null'),
         ('{include, hidden}',                               'column list', true,  NULL),
         ('{initiator_id_setting, initiator_type_setting}',  'settings',    true,  'null'),
-        ('{condition, mask, data_query, previous_query}',   'hides',       true,  'null'),
-        ('{variant, enrich, search_path, serialize}',       'unsupported', true,  'null'),
+        ('{condition, variant}',                            'sql',         true,  'null'),
+        ('{mask}',                                          'mask',        true,  'null'),
+        ('{enrich}',                                        'enrich',      true,  'null'),
+        ('{lists}',                                         'lists',       true,  NULL),
+        ('{data_query, previous_query}',                    'hides',       true,  'null'),
+        ('{search_path, serialize}',                        'unsupported', true,  'null'),
         ('{contract, max_event_size}',                      'unsupported', true,  'null'),
-        ('{coalesce, lists}',                               'unsupported', true,  NULL),
         ('{on_oversize}',                                   'unsupported', false, '"truncate"'),
         ('{on_failure}',                                    'unsupported', false, '"block"')
     ) AS k(keys, kind, is_nullable, default_value)
@@ -39,6 +42,18 @@ RETURN CASE WHEN coalesce(cardinality(names), 0) = 0 THEN 'null'
 CREATE OR REPLACE FUNCTION outbox.is_published(rule jsonb, name text) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN CASE rule -> 'columns' WHEN 'null' THEN jsonb_exists(rule -> 'hidden', name) IS NOT TRUE
             ELSE jsonb_exists(rule -> 'columns', name) END AND NOT jsonb_exists(rule -> 'exclude', name);
+
+-- Whether events show the column's values as they are.
+CREATE OR REPLACE FUNCTION outbox.is_readable(rule jsonb, name text) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN outbox.is_published(rule, name) AND NOT jsonb_exists(rule -> 'mask', name);
+
+-- Null for a rule without masks.
+CREATE OR REPLACE FUNCTION outbox.masks_of(rule jsonb) RETURNS jsonb LANGUAGE sql IMMUTABLE RETURN nullif(rule -> 'mask', 'null');
+
+-- The columns whose values are copied into an event's fields, which no mask applies to.
+CREATE OR REPLACE FUNCTION outbox.field_columns(rule jsonb) RETURNS text[] LANGUAGE sql IMMUTABLE
+RETURN ARRAY(SELECT unnest(outbox.names_in(rule -> key))
+               FROM unnest('{entity_id, ordering_key, workspace_id, project_id, initiator_id}'::text[]) AS key);
 
 -- A rule has the keys "include" and "hidden" only while they name a column.
 CREATE OR REPLACE FUNCTION outbox.with_list(rule jsonb, key text, names text[]) RETURNS jsonb LANGUAGE sql STABLE
@@ -122,6 +137,26 @@ BEGIN
     RETURN verbs || (SELECT coalesce(jsonb_object_agg(lower(key), value), '{}') FROM jsonb_each(given));
 END $$;
 
+CREATE OR REPLACE FUNCTION outbox.parse_masks(key text, given jsonb, columns text[]) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    expected CONSTANT text := 'an object that maps columns to "null", "redact" or "sha256"';
+BEGIN
+    PERFORM outbox.require_value(jsonb_typeof(given) = 'object', key, expected);
+    PERFORM outbox.require_value(way IS NULL OR lower(way) IN ('null', 'redact', 'sha256'), key, expected)
+       FROM jsonb_each_text(given) AS m (name, way);
+    RETURN (SELECT jsonb_object_agg(outbox.resolve_column(name, key, columns), coalesce(lower(way), 'null'))
+              FROM jsonb_each_text(given) AS m (name, way));
+END $$;
+
+-- For "enrich" and "lists", whose names become members of the payload.
+CREATE OR REPLACE FUNCTION outbox.check_members(key text, given jsonb, type text, expected text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM outbox.require_value(jsonb_typeof(given) = 'object', key, expected);
+    PERFORM outbox.require_value(jsonb_typeof(value) = type AND value <> '""', key, expected),
+            outbox.require_value(octet_length(name) BETWEEN 1 AND 63, key, 'names of 1 to 63 bytes')
+       FROM jsonb_each(given) AS m (name, value);
+END $$;
+
 -- The value in its normal form, or SQL null if that form omits the key.
 CREATE OR REPLACE FUNCTION outbox.parse_value(key text, value jsonb, columns text[]) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
@@ -134,7 +169,7 @@ BEGIN
             HINT = (SELECT format('Known keys: %s.', string_agg(k.key, ', ')) FROM outbox.rule_keys() AS k
                      WHERE kind NOT IN ('hides', 'unsupported'));
     ELSIF value = known.default_value OR value = 'null' AND known.is_nullable
-          OR (key, word) IN (('coalesce', 'false'), ('mask', '{}'), ('enrich', '{}'), ('lists', '{}')) THEN
+          OR (key, word) IN (('mask', '{}'), ('enrich', '{}'), ('lists', '{}')) THEN
         RETURN known.default_value;
     END IF;
     CASE known.kind
@@ -149,7 +184,19 @@ BEGIN
         RETURN to_jsonb(word);
     WHEN 'flag' THEN
         PERFORM outbox.require_value(word IN ('true', 'on', 'yes', '1', 'false', 'off', 'no', '0'), key, 'true or false');
-        RETURN to_jsonb(nullif(word::boolean, false));
+        RETURN CASE WHEN word::boolean OR key = 'coalesce' THEN to_jsonb(word::boolean) END;
+    WHEN 'sql' THEN
+        PERFORM outbox.require_value(outbox.is_name(value), key, 'SQL as a string');
+        RETURN value;
+    WHEN 'mask' THEN
+        RETURN outbox.parse_masks(key, value, columns);
+    WHEN 'enrich' THEN
+        PERFORM outbox.check_members(key, value, 'string', 'an object of SQL strings by name');
+        RETURN value;
+    WHEN 'lists' THEN
+        PERFORM outbox.check_members(key, value, 'object', 'an object of lists by name');
+        PERFORM outbox.require_value(count(*) <= 32, key, 'at most 32 lists') FROM jsonb_object_keys(value);
+        RETURN value;
     WHEN 'verbs' THEN
         RETURN outbox.parse_verbs(value);
     ELSE
@@ -179,7 +226,13 @@ BEGIN
     ELSIF rule -> 'verbs' @> '{"insert": null, "update": null, "delete": null}' THEN
         RAISE invalid_parameter_value USING MESSAGE = 'rule must capture insert, update or delete',
             HINT = 'Omit a verb to use its default, or stop capturing with outbox.untrack().';
+    ELSIF rule ? 'lists' AND rule -> 'coalesce' = 'false' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'a rule with "lists" always coalesces',
+            HINT = 'Leave "coalesce" out, or set "lists" to null.';
     END IF;
+    PERFORM outbox.fail('invalid_parameter_value', format('column "%s" cannot be masked, because it identifies the event', name),
+                        'Mask other columns, or identify the row by another one.')
+       FROM unnest(outbox.field_columns(rule)) AS name WHERE rule -> 'mask' ? name;
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.parse_rule(target regclass, given jsonb, columns outbox.table_column[]) RETURNS jsonb
@@ -209,9 +262,7 @@ END $$;
 
 CREATE OR REPLACE FUNCTION outbox.refuse_unsupported_keys(target regclass, rule jsonb) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM outbox.refuse(format('the rule key "%s"', key),
-                          CASE key WHEN 'mask' THEN 'Hide the column with "exclude".'
-                                   ELSE 'Leave it out, or use the extension on a logical replica.' END,
+    PERFORM outbox.refuse(format('the rule key "%s"', key), 'Leave it out, or use the extension on a logical replica.',
                           CASE kind WHEN 'hides' THEN format('The key can hide data, so table %s makes no events.', target)
                                     ELSE 'It is ignored.' END)
        FROM outbox.rule_keys() WHERE kind IN ('hides', 'unsupported') AND rule -> key IS DISTINCT FROM default_value;
@@ -220,8 +271,9 @@ END $$;
 -- For outbox.alter_rule(): objects are merged by member. Null skips a verb, and removes any other member.
 CREATE OR REPLACE FUNCTION outbox.merged_rule(rule jsonb, changes jsonb) RETURNS jsonb LANGUAGE sql STABLE
 RETURN (SELECT rule || coalesce(jsonb_object_agg(key, CASE
-                   WHEN jsonb_typeof(value) <> 'object' OR jsonb_typeof(rule -> key) IS DISTINCT FROM 'object' THEN value
+                   WHEN jsonb_typeof(value) <> 'object' THEN value
                    WHEN key = 'verbs' THEN (rule -> key) - ARRAY(SELECT lower(jsonb_object_keys(value))) || value
-                   ELSE jsonb_strip_nulls((rule -> key) || value) END), '{}')
+                   ELSE (coalesce(nullif(rule -> key, 'null'), '{}') || value)
+                        - ARRAY(SELECT name FROM jsonb_each(value) AS m (name, member) WHERE member = 'null') END), '{}')
           FROM jsonb_each(changes));
 

@@ -22,6 +22,16 @@ IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'outbox.tracking'::regc
         ADD ATTRIBUTE has_immediate_key boolean;
 END IF;
 
+IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'outbox.tracking'::regclass AND attname = 'expressions') THEN
+    ALTER TYPE outbox.tracking
+        ADD ATTRIBUTE vacated_masks jsonb,          -- by former name: the next column of such a name is masked too
+        ADD ATTRIBUTE expressions jsonb,            -- by key, such as "enrich.total": see 47_rule_sql.sql
+        ADD ATTRIBUTE lists jsonb,                  -- by name, a tracking of the list's table: see 68_dependencies.sql
+        ADD ATTRIBUTE reads oid[],                  -- the tables that the reader depends on
+        ADD ATTRIBUTE traits_of_reads text,
+        ADD ATTRIBUTE fault text;                   -- why no event can be built
+END IF;
+
 -- Maps each recorded name to the column's current one. A restore renumbers the columns, so a copy has only marks and names.
 CREATE OR REPLACE FUNCTION outbox.current_names(recorded outbox.table_column[], columns outbox.table_column[], is_copy boolean)
     RETURNS jsonb LANGUAGE sql STABLE
@@ -40,6 +50,24 @@ RETURN (SELECT rule - '{include, hidden}'::text[]
                     WHERE jsonb_exists(current_names, name)
                        OR key IN ('entity_id', 'ordering_key') AND name = ANY (added)), kind) AS value
          WHERE kind IN ('column', 'columns', 'column list'));
+
+-- A mask follows its column, and also stays with a name that the column has given up.
+CREATE OR REPLACE FUNCTION outbox.with_followed_masks(tracking outbox.tracking, was outbox.tracking, current_names jsonb)
+    RETURNS outbox.tracking LANGUAGE plpgsql AS $$
+DECLARE
+    names CONSTANT text[] := outbox.column_names(tracking.columns);
+    by_name CONSTANT jsonb := coalesce(was.vacated_masks, '{}') || coalesce(outbox.masks_of(was.rule), '{}');
+BEGIN
+    tracking.vacated_masks := nullif(by_name - names, '{}');
+    tracking.rule := jsonb_set(tracking.rule, '{mask}', (
+        SELECT coalesce(jsonb_object_agg(name, way ORDER BY is_own), 'null') FROM (
+            SELECT current_names ->> key, value, true FROM jsonb_each(outbox.masks_of(was.rule)) WHERE current_names ? key
+            UNION ALL
+            SELECT key, value, false FROM jsonb_each(by_name)
+             WHERE key = ANY (names) AND key <> ALL (outbox.field_columns(tracking.rule) || outbox.names_in(tracking.rule -> 'include'))
+        ) AS masks (name, way, is_own)));
+    RETURN tracking;
+END $$;
 
 -- A list of columns stays a list, even an empty one, because null would mean all columns.
 CREATE OR REPLACE FUNCTION outbox.hiding(rule jsonb, names text[]) RETURNS jsonb LANGUAGE sql STABLE
@@ -81,7 +109,7 @@ CREATE OR REPLACE FUNCTION outbox.with_new_key(tracking outbox.tracking, target 
 DECLARE
     key text[] := outbox.key_of(target, tracking.columns);
 BEGIN
-    IF EXISTS (SELECT FROM unnest(key) AS name WHERE NOT outbox.is_published(tracking.rule, name)) THEN
+    IF EXISTS (SELECT FROM unnest(key) AS name WHERE NOT outbox.is_readable(tracking.rule, name)) THEN
         key := NULL;
     END IF;
     tracking.rule := jsonb_set(tracking.rule, '{entity_id}', outbox.value_of(key, 'columns'));
@@ -114,7 +142,7 @@ RETURN ARRAY(
      WHERE (was.layout IS DISTINCT FROM outbox.layout_of(target, columns)
             OR EXISTS (SELECT FROM recorded WHERE is_traceable AND proven_name IS DISTINCT FROM name))
        AND name NOT IN (SELECT proven_name FROM recorded WHERE proven_name IS NOT NULL)
-       AND EXISTS (SELECT FROM recorded WHERE proven_name IS NULL AND NOT outbox.is_published(was.rule, name)
+       AND EXISTS (SELECT FROM recorded WHERE proven_name IS NULL AND NOT outbox.is_readable(was.rule, name)
                                            -- A list hides new columns too.
                                            OR NOT is_traceable AND jsonb_exists(was.rule -> 'columns', name))
        AND name <> ALL (outbox.unchanged_key(was, target, columns)));
@@ -140,6 +168,10 @@ BEGIN
     tracking.table_names := array_remove(coalesce(tracking.table_names, '{}'), table_name) || table_name;
     tracking.has_immediate_key := outbox.is_immediate_key(
         target, ARRAY(SELECT number FROM unnest(tracking.columns) WHERE jsonb_exists(tracking.rule -> 'entity_id', name)));
+    -- Two rows can have a deferrable key for a moment, and the delete event of one would remove the other from a copy.
+    IF tracking.rule ? 'lists' OR NOT tracking.has_immediate_key AND NOT tracking.rule ? 'coalesce' THEN
+        tracking.rule := tracking.rule || '{"coalesce": true}';
+    END IF;
     RETURN tracking;
 END $$;
 
@@ -163,7 +195,7 @@ BEGIN
     tracking.layout := outbox.layout_of(target, columns);
     tracking.vacated_names := outbox.without(hidden_names, names);
     tracking.rule := outbox.refilled_rule(outbox.renamed_rule(was.rule, current_names, added), was.rule);
-    tracking := outbox.with_former_names(tracking, was);
+    tracking := outbox.with_former_names(outbox.with_followed_masks(tracking, was, current_names), was);
     IF tracking.rule -> 'columns' = 'null' THEN
         tracking.rule := outbox.hiding(tracking.rule, ARRAY(
             SELECT name FROM unnest(names) AS name
@@ -180,6 +212,6 @@ BEGIN
     IF cardinality(outbox.names_in(tracking.rule -> 'ordering_key')) < cardinality(outbox.names_in(was.rule -> 'ordering_key')) THEN
         tracking.warning := concat_ws(' ', tracking.warning, 'A column of "ordering_key" is gone.');
     END IF;
-    RETURN outbox.with_table_facts(tracking, target);
+    RETURN outbox.with_followed_dependencies(outbox.with_table_facts(tracking, target), target, current_names);
 END $$;
 

@@ -1,11 +1,11 @@
 -- Statements: turns a rule into one INSERT for each operation. Every function named *_sql returns SQL text.
 --
 -- "source", "old_row" and "new_row" are the SQL for a row: OLD or NEW in a trigger function, or an item of rows_sql().
+-- The operation LEAVE is the delete that an UPDATE causes: it shows the old row, and has the initiator of the new one.
 -- A value of a user-defined type is only passed to functions that take any type, so that no cast of it can run.
 
--- Always quoted, because PL/pgSQL reserves words that quote_ident() does not know.
 CREATE OR REPLACE FUNCTION outbox.field_sql(source text, c outbox.table_column) RETURNS text LANGUAGE sql IMMUTABLE
-RETURN source || '."' || replace(c.name, '"', '""') || '"';
+RETURN source || '.' || outbox.quoted(c.name);
 
 -- The columns that a key of the rule names, in its order.
 CREATE OR REPLACE FUNCTION outbox.columns_in(t outbox.tracking, key text) RETURNS SETOF outbox.table_column
@@ -59,8 +59,16 @@ RETURN CASE WHEN c.conversion = 'checked'
             THEN outbox.output_sql(source, c)
             ELSE outbox.field_sql(source, c) END;
 
+-- The same, under the rule's mask.
+CREATE OR REPLACE FUNCTION outbox.shown_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE sql STABLE
+RETURN CASE rule -> 'mask' ->> c.name
+       WHEN 'null' THEN 'NULL::text'
+       WHEN 'redact' THEN format($$CASE WHEN num_nulls(%s) = 0 THEN '[redacted]' END$$, outbox.field_sql(source, c))
+       WHEN 'sha256' THEN format('outbox.salted_hash(to_json(%s))', outbox.value_sql(source, c, rule))
+       ELSE outbox.value_sql(source, c, rule) END;
+
 CREATE OR REPLACE FUNCTION outbox.json_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE sql STABLE
-RETURN format($$coalesce(to_json(%s)::text, 'null')$$, outbox.value_sql(source, c, rule));
+RETURN format($$coalesce(to_json(%s)::text, 'null')$$, outbox.shown_sql(source, c, rule));
 
 CREATE OR REPLACE FUNCTION outbox.unquoted(value json) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
@@ -107,11 +115,19 @@ RETURN coalesce((
                ELSE 'ELSE 1 END' END, outbox.field_sql(source, c), CASE WHEN starts_live THEN 2 ELSE 1 END)
       FROM outbox.columns_in(t, 'soft_delete') AS c, format_type(base_type, NULL) AS type_name), '0');
 
+-- Its value can be null, which counts as false.
+CREATE OR REPLACE FUNCTION outbox.condition_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN coalesce('(' || outbox.expression_sql(t.expressions -> 'condition', jsonb_build_object('', source || '.%s')) || ')', 'true');
+
+CREATE OR REPLACE FUNCTION outbox.watched_columns(t outbox.tracking) RETURNS SETOF outbox.table_column LANGUAGE sql STABLE AS $$
+    SELECT c FROM unnest(t.columns) AS c
+     WHERE CASE WHEN t.rule -> 'watch' IN ('null', '[]')
+                THEN outbox.is_published(t.rule, name) AND NOT jsonb_exists(t.rule -> 'ignore', name)
+                ELSE jsonb_exists(t.rule -> 'watch', name) END
+$$;
+
 CREATE OR REPLACE FUNCTION outbox.is_news_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT coalesce(string_agg(outbox.changed_sql(old_row, new_row, c), ' OR '), 'false') FROM unnest(t.columns) AS c
-         WHERE CASE WHEN t.rule -> 'watch' IN ('null', '[]')
-                    THEN outbox.is_published(t.rule, name) AND NOT jsonb_exists(t.rule -> 'ignore', name)
-                    ELSE jsonb_exists(t.rule -> 'watch', name) END);
+RETURN (SELECT coalesce(string_agg(outbox.changed_sql(old_row, new_row, c), ' OR '), 'false') FROM outbox.watched_columns(t) AS c);
 
 -- The members of a JSON object or array, of which the null ones are left out. concat_ws() would take only 100.
 CREATE OR REPLACE FUNCTION outbox.members_sql(members text[]) RETURNS text LANGUAGE sql STABLE
@@ -136,7 +152,7 @@ RETURN format('SELECT data.*::record AS data, (%s)::json AS previous_attributes%
     CASE operation WHEN 'UPDATE' THEN format($$'{' || %s || '}'$$, outbox.previous_sql(old_row, source, t)) ELSE $$'{}'$$ END,
     CASE WHEN operation = 'UPDATE' AND jsonb_exists(t.rule, 'excluded_changes')
          THEN format($$, ('[' || %s || ']')::json AS excluded_changes$$, outbox.excluded_changes_sql(old_row, source, t)) END,
-    (SELECT string_agg(format('%s AS %I', outbox.value_sql(source, c, t.rule), name), ', ') FROM outbox.published_columns(t) AS c));
+    (SELECT string_agg(format('%s AS %I', outbox.shown_sql(source, c, t.rule), name), ', ') FROM outbox.published_columns(t) AS c));
 
 -- A write must not fail because a setting holds no JSON.
 CREATE OR REPLACE FUNCTION outbox.member_of(value text, member text) RETURNS text LANGUAGE plpgsql IMMUTABLE STRICT AS $$
@@ -174,6 +190,10 @@ RETURN quote_nullable((rule ->> 'prefix') || '.' || (rule -> 'verbs' ->> lower(o
 CREATE OR REPLACE FUNCTION outbox.leaves_sql(old_row text, new_row text, t outbox.tracking, key text) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT format('(%s)', outbox.changed_sql(old_row, new_row, c)) FROM outbox.columns_in(t, key) AS c);
 
+CREATE OR REPLACE FUNCTION outbox.tenants_of(rule jsonb) RETURNS text LANGUAGE sql IMMUTABLE
+RETURN CASE WHEN rule -> 'workspace_id' <> 'null' THEN CASE WHEN rule -> 'project_id' <> 'null' THEN 'both' ELSE 'workspace' END
+            WHEN rule -> 'project_id' <> 'null' THEN 'project' END;
+
 -- Whether the former tenant of a row can be told that it is gone.
 CREATE OR REPLACE FUNCTION outbox.reports_removals(rule jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN rule -> 'entity_id' <> 'null' AND rule #> '{verbs,delete}' NOT IN ('null', rule #> '{verbs,insert}', rule #> '{verbs,update}');
@@ -192,16 +212,19 @@ RETURN CASE
                         || format(' THEN coalesce(%s, %s)', outbox.type_sql(t.rule, 'UPDATE'), outbox.type_sql(t.rule, 'INSERT'))
                    FROM unnest('{workspace_id, project_id}'::text[]) AS key WHERE outbox.reports_removals(t.rule)),
                 outbox.is_news_sql(old_row, new_row, t), outbox.type_sql(t.rule, 'UPDATE'))
-    ELSE format('CASE WHEN %s < 2 THEN %s END', outbox.state_sql(CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END, t),
-                outbox.type_sql(t.rule, operation)) END;
+    ELSE (SELECT format('CASE WHEN %s < 2 AND %s THEN %s END', outbox.state_sql(source, t), outbox.condition_sql(source, t),
+                        outbox.type_sql(t.rule, replace(operation, 'LEAVE', 'DELETE')))
+            FROM (VALUES (CASE operation WHEN 'INSERT' THEN new_row ELSE old_row END)) AS changed (source)) END;
 
--- Whether an UPDATE counts as the DELETE of its old row and the INSERT of its new one, because the old row was soft-deleted or
--- had another key. Two rows can swap a deferrable key, and the second delete would then remove the first row from a copy.
+-- Whether an UPDATE counts as the DELETE of its old row and the INSERT of its new one, because one of them is outside the
+-- condition, or the old row was soft-deleted or had another key.
+-- Two rows can swap a deferrable key, and the second delete would then remove the first row from a copy.
 -- If the rule reports no inserts, a restore stays an update.
 CREATE OR REPLACE FUNCTION outbox.is_replacement_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT concat_ws(' OR ', outbox.state_sql(old_row, t) || ' = 2'
                                  || CASE t.rule #> '{verbs,insert}' WHEN 'null' THEN format(' AND %s = 2', outbox.state_sql(new_row, t))
                                          ELSE '' END,
+                         format('(%s AND %s) IS NOT TRUE', outbox.condition_sql(old_row, t), outbox.condition_sql(new_row, t)),
                          string_agg(outbox.changed_sql(old_row, new_row, c), ' OR '))
           FROM outbox.columns_in(t, 'entity_id') AS c
          WHERE t.rule #> '{verbs,insert}' <> 'null' AND t.rule #> '{verbs,delete}' <> 'null' AND t.has_immediate_key);
@@ -227,20 +250,30 @@ RETURN (SELECT format($$
                      quote_literal(t.rule ->> 'entity'), quote_nullable(t.rule ->> 'schema_version'),
                      coalesce(outbox.entity_id_sql(source, t), 'NULL'), outbox.key_sql(source, t, 'ordering_key'),
                      outbox.key_sql(source, t, 'workspace_id'), outbox.key_sql(source, t, 'project_id'),
-                     outbox.initiator_id_sql(source, t), outbox.initiator_type_sql(t.rule)),
+                     outbox.initiator_id_sql(CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END, t),
+                     outbox.initiator_type_sql(t.rule)),
            rows || ', LATERAL ', outbox.payload_sql(operation, source, old_row, t))
-          FROM (VALUES (CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END)) AS changed(source));
+          FROM (VALUES (CASE WHEN operation IN ('DELETE', 'LEAVE') THEN old_row ELSE new_row END)) AS changed (source));
 
 -- The fields of the event that tells a row's former tenant that it is gone, as in src/log/header_names.hpp.
+CREATE OR REPLACE FUNCTION outbox.removal_headers(event_type text, entity_id text, ordering_key text, workspace_id text,
+                                                  project_id text, identity text) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN jsonb_strip_nulls(jsonb_build_object(
+        'outbox-former-event-type', event_type, 'outbox-former-entity-id', entity_id, 'outbox-former-ordering-key', ordering_key,
+        'outbox-former-workspace-id', workspace_id, 'outbox-former-project-id', project_id,
+        'outbox-former-payload', '{"data":{' || identity || '},"previous_attributes":{}}'));
+END $$;
+
+-- The members of a row's key.
+CREATE OR REPLACE FUNCTION outbox.identity_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN outbox.members_sql(ARRAY(SELECT format('%L || %s', to_json(name)::text || ':', outbox.json_sql(source, c, t.rule))
+                                  FROM outbox.columns_in(t, 'entity_id') AS c));
+
 CREATE OR REPLACE FUNCTION outbox.removal_sql(old_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN format($$jsonb_strip_nulls(jsonb_build_object(
-                    'outbox-former-event-type', %s, 'outbox-former-entity-id', %s, 'outbox-former-ordering-key', %s,
-                    'outbox-former-workspace-id', %s, 'outbox-former-project-id', %s,
-                    'outbox-former-payload', '{"data":{' || %s || '},"previous_attributes":{}}'))$$,
-              outbox.type_sql(t.rule, 'DELETE'), outbox.key_sql(old_row, t, 'entity_id'), outbox.key_sql(old_row, t, 'ordering_key'),
-              outbox.key_sql(old_row, t, 'workspace_id'), outbox.key_sql(old_row, t, 'project_id'),
-              outbox.members_sql(ARRAY(SELECT format('%L || %s', to_json(name)::text || ':', outbox.json_sql(old_row, c, t.rule))
-                                         FROM outbox.columns_in(t, 'entity_id') AS c)));
+RETURN format('outbox.removal_headers(%s, %s, %s, %s, %s, %s)', outbox.type_sql(t.rule, 'DELETE'),
+              outbox.key_sql(old_row, t, 'entity_id'), outbox.key_sql(old_row, t, 'ordering_key'),
+              outbox.key_sql(old_row, t, 'workspace_id'), outbox.key_sql(old_row, t, 'project_id'), outbox.identity_sql(old_row, t));
 
 -- The headers of an UPDATE, which tell the second server that the old values belong to another tenant. Null without tenants.
 CREATE OR REPLACE FUNCTION outbox.moved_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
@@ -258,5 +291,5 @@ CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_r
 RETURN (SELECT outbox.insert_from_sql(operation, old_row, new_row, CASE WHEN old_row <> 'OLD' THEN outbox.rows_sql(operation) END,
                                       'id, event_id, event_type' || CASE WHEN moved IS NULL THEN '' ELSE ', headers' END,
                                       concat_ws(', ', first_values, moved), t)
-          FROM (SELECT CASE operation WHEN 'UPDATE' THEN outbox.moved_sql(old_row, new_row, t) END) AS m (moved));
+          FROM (SELECT CASE WHEN operation IN ('UPDATE', 'LEAVE') THEN outbox.moved_sql(old_row, new_row, t) END) AS m (moved));
 

@@ -9,11 +9,15 @@
 -- Migration tools strip the comments of this script and of dumps, and change their whitespace. So the tracking is a string
 -- constant, and nothing else may depend on either.
 
+-- The triggers that call the function of a rule, also their copies on partitions. Those of lists call another one.
+CREATE OR REPLACE FUNCTION outbox.capture_triggers() RETURNS SETOF pg_trigger LANGUAGE sql STABLE AS $$
+    SELECT t.* FROM pg_trigger AS t JOIN pg_proc AS p ON p.oid = tgfoid WHERE pronamespace = 'outbox'::regnamespace AND proname ^@ 'capture_'
+$$;
+
 -- The row triggers of outbox.track(), without their copies on partitions.
 CREATE OR REPLACE FUNCTION outbox.row_triggers() RETURNS TABLE (target regclass, name name, mode "char", function regprocedure)
     LANGUAGE sql STABLE AS $$
-    SELECT tgrelid::regclass, tgname, tgenabled, tgfoid::regprocedure FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
-     WHERE pronamespace = 'outbox'::regnamespace AND (tgtype & 1) = 1 AND tgparentid = 0
+    SELECT tgrelid::regclass, tgname, tgenabled, tgfoid::regprocedure FROM outbox.capture_triggers() WHERE (tgtype & 1) = 1 AND tgparentid = 0
 $$;
 
 CREATE OR REPLACE FUNCTION outbox.function_of(tracked regclass) RETURNS regprocedure LANGUAGE sql STABLE
@@ -82,14 +86,34 @@ RETURN format($$
         END IF;$$,
     outbox.event_type_sql(operation, 'OLD', 'NEW', t), outbox.insert_sql(operation, 'OLD', 'NEW', 'id, event_id, event_type', t));
 
+-- The call that takes the place of event_sql(), for a rule that has a fault or needs row versions. Null for any other.
+-- "rows" is the SQL for the old and the new row as whole values.
+CREATE OR REPLACE FUNCTION outbox.call_sql(operation text, old_row text, new_row text, rows text, t outbox.tracking) RETURNS text
+    LANGUAGE sql STABLE
+RETURN CASE WHEN t.fault IS NOT NULL THEN format('outbox.skips(%L, %L, %L)', outbox.shape_of(t), operation, t.fault)
+            WHEN outbox.captures_nothing(t.rule) OR NOT (outbox.has_reader(t) OR outbox.coalesces(t.rule)) THEN NULL
+            WHEN operation = 'INSERT' THEN outbox.versions_sql(NULL, new_row, t)
+            WHEN operation = 'DELETE' THEN outbox.versions_sql(old_row, NULL, t)
+            ELSE format('CASE WHEN record_image_ne(%s) THEN %s END', rows, outbox.versions_sql(old_row, new_row, t)) END;
+
 CREATE OR REPLACE FUNCTION outbox.branches_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN format($$
+RETURN coalesce(
+    (SELECT string_agg(E'\n    ELSIF TG_OP = ' || quote_literal(operation) || E' THEN\n        event_type := '
+                       || outbox.call_sql(operation, 'OLD', 'NEW', 'OLD, NEW', t) || ';', '')
+       FROM unnest('{INSERT, DELETE, UPDATE}'::text[]) AS operation),
+    format($$
     ELSIF TG_OP = 'INSERT' THEN%1$s
     ELSIF TG_OP = 'DELETE' THEN%2$s
-    ELSIF %3$s THEN%2$s%1$s
+    ELSIF (%3$s) THEN%5$s%1$s
     ELSE%4$s$$,
-    outbox.event_sql('INSERT', t), outbox.event_sql('DELETE', t), format('(%s)', outbox.is_replacement_sql('OLD', 'NEW', t)),
-    outbox.event_sql('UPDATE', t));
+    outbox.event_sql('INSERT', t), outbox.event_sql('DELETE', t), outbox.is_replacement_sql('OLD', 'NEW', t),
+    outbox.event_sql('UPDATE', t), outbox.event_sql('LEAVE', t)));
+
+CREATE OR REPLACE FUNCTION outbox.reads_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT string_agg(format('%L::regclass', relation), ', ') FROM unnest(t.reads) AS relation);
+
+CREATE OR REPLACE FUNCTION outbox.has_same_reads_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN coalesce('outbox.cached_traits_of_reads(' || outbox.reads_sql(t) || ') = ' || quote_literal(t.traits_of_reads), 'true');
 
 -- PL/pgSQL resolves NEW.column only when it reaches the statement, so the branches may name columns that are gone.
 -- The tracking stands in the branch of TRUNCATE, where it costs a row nothing.
@@ -112,32 +136,42 @@ BEGIN
         statements := outbox.current_statements(TG_RELID, %2$L, ARRAY[TG_OP]);
         PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
         RETURN NULL;
-    ELSIF outbox.cached_fingerprint(%1$L) || outbox.cached_traits(%1$L) <> %4$L THEN     -- altered
-        statements := outbox.current_statements(%1$L, %2$L, '{INSERT, UPDATE, DELETE}');
+    ELSIF outbox.cached_fingerprint(%1$L) || outbox.cached_traits(%1$L) <> %4$L OR NOT %7$s THEN     -- altered
+        statements := outbox.current_statements(%1$L, %2$L, '{INSERT, UPDATE, DELETE}'%8$s);
         PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
+        RETURN NULL;
+    ELSIF current_setting('outbox.off', true) <> '' AND outbox.skips(%9$L, TG_OP) THEN
         RETURN NULL;%5$s
     END IF;%6$s
     RETURN NULL;
 END$$, target::oid, format('outbox.%I()', t.function_name), replace(to_jsonb(t)::text, chr(39), chr(92) || 'u0027'),
     outbox.fingerprint(target, t.columns) || outbox.traits_of(target),
     outbox.branches_sql(t),
-    E'\n    PERFORM outbox.warn_of_guess(TG_RELID, ' || quote_literal(t.warning) || ');');
+    E'\n    PERFORM outbox.warn_of_guess(TG_RELID, ' || quote_literal(coalesce(t.fault, t.warning)) || ');',
+    outbox.has_same_reads_sql(t), ', ' || outbox.reads_sql(t), outbox.shape_of(t));
 
 -- Two transactions cannot replace one function at once, so each takes this advisory lock first. Its upper half is the OID of
 -- the events' table, to stay apart from the application's locks.
 CREATE OR REPLACE FUNCTION outbox.lock_key(function regprocedure) RETURNS bigint LANGUAGE sql STABLE
 RETURN ('outbox.sql_edition_event'::regclass::bigint << 32) | function::bigint;
 
--- SECURITY DEFINER lets a role write to the table without any privilege on events. The settings make the JSON independent
--- of the writer's session. They do not depend on the columns, because a running statement keeps those that it began with.
+-- The settings make the JSON independent of the writer's session. They do not depend on the columns, because a running
+-- statement keeps those that it began with.
+CREATE OR REPLACE FUNCTION outbox.create_function(signature text, result_and_options text, body text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    EXECUTE format($create$
+        CREATE OR REPLACE FUNCTION outbox.%s RETURNS %s LANGUAGE plpgsql
+            SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' SET DateStyle = 'ISO' SET IntervalStyle = 'postgres'
+            SET extra_float_digits = 1 SET bytea_output = 'hex' SET lc_monetary = 'C' SET quote_all_identifiers = off
+        AS %L$create$, signature, result_and_options, body);
+END $$;
+
+-- SECURITY DEFINER lets a role write to the table without any privilege on events.
 CREATE OR REPLACE FUNCTION outbox.write_function(target regclass, t outbox.tracking) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pg_advisory_xact_lock(outbox.lock_key(to_regproc('outbox.' || t.function_name)));
-    EXECUTE format($create$
-        CREATE OR REPLACE FUNCTION outbox.%I() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
-            SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' SET DateStyle = 'ISO' SET IntervalStyle = 'postgres'
-            SET extra_float_digits = 1 SET bytea_output = 'hex' SET lc_monetary = 'C' SET quote_all_identifiers = off
-        AS %L$create$, t.function_name, outbox.body_sql(target, t));
+    PERFORM outbox.create_function(t.function_name || '()', 'trigger SECURITY DEFINER', outbox.body_sql(target, t));
+    PERFORM outbox.write_siblings(target, t);
 END $$;
 
 -- The table whose rule applies to a changed table or partition. An old snapshot may lack its trigger, so identity comes first.
@@ -161,13 +195,22 @@ BEGIN
     IF was IS NULL THEN
         PERFORM outbox.report_lost_rule(outbox.tracked_ancestor(changed, was));
     END IF;
-    RETURN (SELECT jsonb_object_agg(operation, outbox.dynamic_event(operation, t) || jsonb_build_object(
-                       'warning', t.warning,
-                       'is_replacement', CASE operation WHEN 'UPDATE' THEN format(
-                           'SELECT %s FROM %s', outbox.is_replacement_sql('old_row', 'new_row', t), outbox.rows_sql(operation)) END,
-                       'replacement', CASE operation WHEN 'UPDATE' THEN jsonb_build_array(
-                           outbox.dynamic_event('DELETE', t), outbox.dynamic_event('INSERT', t)) END))
-              FROM unnest(operations) AS operation);
+    RETURN (SELECT jsonb_object_agg(operation, jsonb_build_object('warning', coalesce(t.fault, t.warning), 'shape', outbox.shape_of(t),
+                                                                  'operation', operation) || CASE
+                       WHEN call IS NOT NULL THEN jsonb_build_object('call', format('SELECT %s FROM %s', call, outbox.rows_sql(operation)))
+                       WHEN operation <> 'UPDATE' THEN outbox.dynamic_event(operation, t)
+                       ELSE outbox.dynamic_event(operation, t) || jsonb_build_object(
+                           'is_replacement', format('SELECT %s FROM %s', outbox.is_replacement_sql('old_row', 'new_row', t),
+                                                    outbox.rows_sql(operation)),
+                           'replacement', jsonb_build_array(outbox.dynamic_event('LEAVE', t), outbox.dynamic_event('INSERT', t))) END)
+              FROM unnest(operations) AS operation, outbox.call_sql(operation, 'old_row', 'new_row', '$1, $2', t) AS call);
+END $$;
+
+-- The further constants make the plan depend on the other tables that the rule reads.
+CREATE OR REPLACE FUNCTION outbox.current_statements(changed regclass, function regprocedure, operations text[],
+                                                     VARIADIC reads regclass[]) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN outbox.current_statements(changed, function, operations);
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.note_hidden_columns(target regclass, rule jsonb, old_rule jsonb) RETURNS void LANGUAGE plpgsql AS $$
@@ -221,15 +264,14 @@ BEGIN
     PERFORM nextval('outbox.lastval'), setval('outbox.lastval', callers_value) WHERE callers_value IS NOT NULL;
 END $$;
 
--- The writer's lock on the table keeps its columns and its rule as they are.
-CREATE OR REPLACE FUNCTION outbox.capture_dynamically(changed regclass, function regprocedure, statements jsonb,
-                                                      old_row anyelement, new_row anyelement) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.insert_dynamically(statements jsonb, old_row anyelement, new_row anyelement) RETURNS void
+    LANGUAGE plpgsql AS $$
 DECLARE
     is_replacement boolean;
     event jsonb;
     event_type text;
 BEGIN
-    IF statements ->> 'is_replacement' IS NOT NULL THEN
+    IF statements ? 'is_replacement' THEN
         EXECUTE statements ->> 'is_replacement' INTO is_replacement USING old_row, new_row;
     END IF;
     FOR event IN SELECT jsonb_array_elements('[]' || CASE WHEN is_replacement THEN statements -> 'replacement' ELSE statements END) LOOP
@@ -238,6 +280,19 @@ BEGIN
             EXECUTE event ->> 'insert' USING old_row, new_row, outbox.next_id(), outbox.new_event_id(), event_type;
         END IF;
     END LOOP;
+END $$;
+
+-- The writer's lock on the table keeps its columns and its rule as they are.
+CREATE OR REPLACE FUNCTION outbox.capture_dynamically(changed regclass, function regprocedure, statements jsonb,
+                                                      old_row anyelement, new_row anyelement) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF current_setting('outbox.off', true) <> '' AND outbox.skips(statements -> 'shape', statements ->> 'operation') THEN
+        NULL;
+    ELSIF statements ? 'call' THEN
+        EXECUTE statements ->> 'call' USING old_row, new_row;
+    ELSE
+        PERFORM outbox.insert_dynamically(statements, old_row, new_row);
+    END IF;
     PERFORM outbox.warn_of_guess(changed, statements ->> 'warning');
     IF pg_try_advisory_xact_lock(outbox.lock_key(function)) THEN
         PERFORM outbox.rewrite_for_writer(changed, function);
@@ -262,11 +317,16 @@ RETURN EXISTS (
 CREATE OR REPLACE FUNCTION outbox.capture_truncate(target regclass, function regprocedure) RETURNS void
     LANGUAGE plpgsql SET jit = off AS $$
 DECLARE
-    rule CONSTANT jsonb := (outbox.stored_tracking(function)).rule;
+    t CONSTANT outbox.tracking := outbox.stored_tracking(function);
+    rule CONSTANT jsonb := t.rule;
 BEGIN
     IF rule IS NULL THEN
         PERFORM outbox.report_lost_rule(target);
-    ELSIF rule #> '{verbs,truncate}' <> 'null' AND NOT outbox.captures_nothing(rule) THEN
+    ELSIF current_setting('outbox.off', true) <> '' AND outbox.skips(outbox.shape_of(t), 'TRUNCATE') THEN
+        RETURN;
+    END IF;
+    PERFORM outbox.flush();     -- later changes must not merge with those of the rows that are gone
+    IF rule #> '{verbs,truncate}' <> 'null' AND NOT outbox.captures_nothing(rule) THEN
         EXECUTE format($insert$
             INSERT INTO outbox.sql_edition_event (id, event_type, initiator_id, initiator_type, entity_type,
                                                   schema_version, headers, payload)
@@ -276,9 +336,7 @@ BEGIN
         USING rule ->> 'entity', rule ->> 'schema_version',
               nullif(jsonb_strip_nulls(jsonb_build_object(
                   'outbox-partial', nullif(outbox.is_partial_truncation(target, rule ->> 'entity'), false),
-                  'outbox-tenants', CASE WHEN rule -> 'workspace_id' <> 'null' AND rule -> 'project_id' <> 'null' THEN 'both'
-                                         WHEN rule -> 'workspace_id' <> 'null' THEN 'workspace'
-                                         WHEN rule -> 'project_id' <> 'null' THEN 'project' END)), '{}');
+                  'outbox-tenants', outbox.tenants_of(rule))), '{}');
     END IF;
 END $$;
 

@@ -1,8 +1,5 @@
 -- outbox.track(), alter_rule(), untrack() and the view outbox.rules. The functions are for the installer and its members.
 
-CREATE OR REPLACE FUNCTION outbox.installer() RETURNS regrole LANGUAGE sql STABLE
-RETURN (SELECT nspowner::regrole FROM pg_namespace WHERE nspname = 'outbox');
-
 -- Default privileges, such as Supabase's, open a new object to other roles, which could then read or forge events.
 CREATE OR REPLACE FUNCTION outbox.revoke_defaults(object text, acl aclitem[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -11,7 +8,7 @@ BEGIN
                       FROM aclexplode(acl) WHERE grantee NOT IN (0, outbox.installer()::oid)));
 END $$;
 
-CREATE OR REPLACE FUNCTION outbox.check_target(target regclass) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.check_kind(target regclass) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     class CONSTANT pg_class := (SELECT c FROM pg_class AS c WHERE oid = target);
 BEGIN
@@ -22,7 +19,13 @@ BEGIN
           OR class.relnamespace IN ('outbox'::regnamespace, 'pg_catalog'::regnamespace) THEN
         RAISE wrong_object_type USING MESSAGE = format('changes of relation %s cannot be captured', target),
             HINT = 'Track an ordinary or partitioned table of the application, which is not temporary.';
-    ELSIF EXISTS (SELECT FROM pg_partition_ancestors(target) WHERE relid <> target AND outbox.function_of(relid) IS NOT NULL) THEN
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.check_target(target regclass) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM outbox.check_kind(target);
+    IF EXISTS (SELECT FROM pg_partition_ancestors(target) WHERE relid <> target AND outbox.function_of(relid) IS NOT NULL) THEN
         RAISE wrong_object_type USING MESSAGE = format('table %s is tracked through its partitioned table', target),
             HINT = 'Call the function for the partitioned table that is tracked.';
     END IF;
@@ -59,15 +62,17 @@ BEGIN
                         format('table %s has a trigger "%s" that conflicts with capture', tgrelid::regclass, tgname),
                         'Untrack that table or drop the trigger, in the same transaction as this call.')
        FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid,
-            LATERAL (VALUES (pronamespace = 'outbox'::regnamespace, tgname IN ('!outbox_capture', '!outbox_capture_truncate')))
+            LATERAL (VALUES (pronamespace = 'outbox'::regnamespace AND proname ^@ 'capture_',
+                             tgname IN ('!outbox_capture', '!outbox_capture_truncate')))
                 AS t(has_our_function, has_our_name)
       WHERE tgrelid = ANY (ARRAY(SELECT relid::oid FROM pg_partition_tree(target)) || target::oid) AND tgparentid = 0
         AND (proname = 'outbox_capture' OR has_our_function <> has_our_name OR has_our_function AND tgrelid <> target);
 END $$;
 
-CREATE OR REPLACE FUNCTION outbox.advise(target regclass, t outbox.tracking, old_rule jsonb) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.advise(target regclass, t outbox.tracking, old_rule jsonb, call jsonb) RETURNS void
+    LANGUAGE plpgsql AS $$
 DECLARE
-    exposed CONSTANT text[] := outbox.exposed_columns(t, old_rule);
+    exposed CONSTANT text[] := outbox.exposed_columns(t, old_rule, call);
 BEGIN
     PERFORM outbox.note_hidden_columns(target, t.rule, old_rule);
     IF exposed <> '{}' THEN
@@ -96,14 +101,20 @@ CREATE OR REPLACE FUNCTION outbox.unused_functions() RETURNS TABLE (function reg
     ), untracked AS MATERIALIZED (
         SELECT oid, 'capture_' || left(outbox.digest(oid::regclass::text), 12) AS function_name FROM pg_class
          WHERE EXISTS (TABLE unused) AND relkind IN ('r', 'p')
-           AND oid NOT IN (SELECT tgrelid FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
-                            WHERE pronamespace = 'outbox'::regnamespace)
+           AND oid NOT IN (SELECT tgrelid FROM outbox.capture_triggers())
     )
     SELECT unused.oid, coalesce(same.oid, namesake.oid) FROM unused
       LEFT JOIN untracked AS same ON same.oid::text = split_part(table_identity, '/', 2)
                                  AND table_identity = outbox.identity_of(same.oid)
       LEFT JOIN untracked AS namesake ON namesake.function_name = proname
 $$;
+
+-- Unlike DROP TRIGGER, this also works on another role's table.
+CREATE OR REPLACE FUNCTION outbox.drop_functions(function regprocedure) RETURNS void LANGUAGE plpgsql SET client_min_messages = warning AS $$
+BEGIN
+    EXECUTE format('DROP FUNCTION IF EXISTS %s CASCADE', array_to_string(function || ARRAY(SELECT outbox.siblings_of(
+        (pg_identify_object_as_address('pg_proc'::regclass, function, 0)).object_names[2])), ', '));
+END $$;
 
 -- A function whose table has lost its triggers is the only sign of that, so it stays until the table is "settled": tracked or
 -- untracked again. The locks of a transaction are limited, so one call drops only some. Version 1.5 had no argument.
@@ -116,7 +127,7 @@ DECLARE
 BEGIN
     FOR unused IN SELECT function FROM outbox.unused_functions() WHERE target IS NULL OR target = settled ORDER BY target LIMIT 20 LOOP
         IF pg_try_advisory_xact_lock(outbox.lock_key(unused)) AND pg_get_function_result(unused) IS NOT NULL THEN
-            EXECUTE format('DROP FUNCTION IF EXISTS %s', unused);
+            PERFORM outbox.drop_functions(unused);
         END IF;
     END LOOP;
 END $$;
@@ -196,12 +207,37 @@ BEGIN
     t.layout := outbox.layout_of(target, t.columns);
     t.rule := outbox.parse_rule(target, CASE WHEN merges THEN outbox.merged_rule(was.rule, given) ELSE given END, t.columns);
     t.rule := outbox.with_safe_defaults(target, t, given, old_rule);
-    PERFORM outbox.refuse_lost_protection(target, t, given, old_rule);
     t.table_names := was.table_names;
+    t := outbox.with_new_dependencies(outbox.with_table_facts(t, target), target, was);
+    PERFORM outbox.refuse_lost_protection(target, t, given, old_rule);
+    t.vacated_masks := was.vacated_masks;
     t.vacated_names := coalesce(was.vacated_names, '{}');
     t.former_names := coalesce(was.former_names, '{}');
     t.warning := CASE WHEN merges AND given = '{}' THEN was.warning END;
-    RETURN outbox.with_table_facts(t, target);
+    RETURN t;
+END $$;
+
+-- Marks the columns of the table and of its lists' tables, and returns the tracking with those marks.
+CREATE OR REPLACE FUNCTION outbox.with_marks(t outbox.tracking, target regclass) RETURNS outbox.tracking LANGUAGE plpgsql AS $$
+DECLARE
+    l record;
+BEGIN
+    PERFORM outbox.try_to_alter(target, outbox.missing_marks(target, outbox.columns_of(target)));
+    t.columns := outbox.columns_of(target);
+    FOR l IN SELECT * FROM outbox.lists_of(t) LOOP
+        t.lists := jsonb_set(t.lists, ARRAY[l.name], to_jsonb(outbox.with_marks(l.list, outbox.table_of_list(l.name, l.list))));
+    END LOOP;
+    RETURN t;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.install_rule(target regclass, t outbox.tracking, enables boolean) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM outbox.write_function(target, t);
+    PERFORM outbox.restrict_function(target, function)
+       FROM (SELECT to_regprocedure(format('outbox.%I()', t.function_name)) UNION SELECT outbox.siblings_of(t.function_name)) AS f (function);
+    EXECUTE array_to_string(outbox.missing_triggers(target, t.function_name, enables) || outbox.list_commands(t, enables), ';');
+    EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(function::text, ', '), '') FROM outbox.siblings_of(t.function_name) AS function
+              WHERE CASE WHEN function::text ^@ 'outbox.lists' THEN t.lists IS NULL ELSE NOT outbox.has_reader(t) END);
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.set_rule(target regclass, given jsonb, merges boolean) RETURNS jsonb
@@ -224,20 +260,17 @@ BEGIN
     t := outbox.tracking_with(target, given, merges, former_rule);
     PERFORM outbox.refuse_unsupported_keys(target, t.rule);
     IF t = outbox.stored_tracking(outbox.function_of(target)) AND outbox.missing_marks(target, t.columns) = '{}'
-       AND outbox.missing_triggers(target, t.function_name, NOT merges) = '{}' THEN
+       AND outbox.missing_triggers(target, t.function_name, NOT merges) || outbox.list_commands(t, NOT merges) = '{}' THEN
         RETURN t.rule;
     END IF;
 
     -- The lock keeps out writers, which could store the old rule again. Until it is held, the table or its rule can change.
-    EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE', target);
-    PERFORM outbox.check_privileges(target);
+    EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+                   array_to_string(target || ARRAY(SELECT DISTINCT items FROM outbox.list_triggers(t) ORDER BY 1), ', '));
+    PERFORM outbox.check_privileges(target), outbox.flush();
     t := outbox.tracking_with(target, given, merges, former_rule);
-    PERFORM outbox.advise(target, t, (outbox.tracking_of(target)).rule);
-    PERFORM outbox.try_to_alter(target, outbox.missing_marks(target, t.columns));
-    t.columns := outbox.columns_of(target);
-    PERFORM outbox.write_function(target, t);
-    PERFORM outbox.restrict_function(target, to_regprocedure(format('outbox.%I()', t.function_name)));
-    EXECUTE array_to_string(outbox.missing_triggers(target, t.function_name, NOT merges), ';');
+    PERFORM outbox.advise(target, t, (outbox.tracking_of(target)).rule, given);
+    PERFORM outbox.install_rule(target, outbox.with_marks(t, target), enables => NOT merges);
     RETURN t.rule;
 END $$;
 
@@ -275,10 +308,9 @@ BEGIN
     END IF;
     PERFORM outbox.check_target(target);
     IF outbox.has_own_function(target) THEN
-        -- Unlike DROP TRIGGER, this also works on another role's table. Writers lock the table first, so this must too.
-        EXECUTE format('LOCK TABLE %s; DROP FUNCTION %s CASCADE', target, outbox.function_of(target));
-    ELSIF EXISTS (SELECT FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
-                   WHERE tgrelid = target AND pronamespace = 'outbox'::regnamespace) THEN
+        EXECUTE format('LOCK TABLE %s', target);      -- writers lock the table first, so this must too
+        PERFORM outbox.flush(), outbox.drop_functions(outbox.function_of(target));
+    ELSIF EXISTS (SELECT FROM outbox.capture_triggers() WHERE tgrelid = target) THEN
         EXECUTE format('DROP TRIGGER IF EXISTS "!outbox_capture" ON %1$s;
                         DROP TRIGGER IF EXISTS "!outbox_capture_truncate" ON %1$s', target);
     ELSIF NOT outbox.release_table_name(target) AND NOT if_exists
@@ -301,6 +333,6 @@ CREATE OR REPLACE VIEW outbox.rules AS
            outbox.rule_of(tgrelid) AS rule,
            ARRAY(SELECT jsonb_array_elements_text(outbox.rule_of(tgrelid) -> 'hidden')) AS hidden
       FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
-     WHERE pronamespace = 'outbox'::regnamespace AND (tgtype & 1) = 1 AND tgparentid = 0;
+     WHERE pronamespace = 'outbox'::regnamespace AND proname ^@ 'capture_' AND (tgtype & 1) = 1 AND tgparentid = 0;
 COMMENT ON VIEW outbox.rules IS 'The tracked tables, their rules, and the columns that are hidden because they may hold a secret.';
 

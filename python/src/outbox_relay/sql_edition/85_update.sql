@@ -23,6 +23,28 @@ BEGIN
         HINT = 'Run the script again when its migration is over.';
 END $$;
 
+-- With outbox.on_unsupported = warn, version 1.6 stored these keys without checking them. They take effect now.
+CREATE OR REPLACE FUNCTION outbox.activate_keys() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    tracked record;
+    setting CONSTANT text := coalesce(current_setting('outbox.on_unsupported', true), '');
+BEGIN
+    PERFORM set_config('outbox.on_unsupported', 'warn', true);
+    FOR tracked IN SELECT target, keys FROM outbox.row_triggers(), outbox.stored_tracking(function) AS t, LATERAL (
+                       SELECT jsonb_object_agg(key, t.rule -> key) FROM unnest('{condition, mask, variant, enrich, coalesce, lists}'::text[]) AS key
+                        WHERE t.rule -> key <> 'null') AS k (keys)
+                    WHERE keys IS NOT NULL LOOP
+        -- In a whole rule, JSON null is a way to mask. Among changes, it would remove the mask.
+        PERFORM outbox.set_rule(tracked.target, tracked.keys || jsonb_build_object('mask', (
+            SELECT jsonb_object_agg(key, coalesce(value, 'null')) FROM jsonb_each_text(tracked.keys -> 'mask'))), merges => true);
+    END LOOP;
+    PERFORM set_config('outbox.on_unsupported', setting, true);
+EXCEPTION WHEN OTHERS THEN
+    RAISE USING ERRCODE = SQLSTATE, MESSAGE = format('rule of table %s has a key that was ignored, and is not valid', tracked.target),
+        DETAIL = SQLERRM, HINT = format('Remove the keys %s with outbox.alter_rule(), run the script, and set them again.',
+                                        ARRAY(SELECT jsonb_object_keys(tracked.keys)));
+END $$;
+
 CREATE OR REPLACE FUNCTION outbox.rewrite_functions() RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
 DECLARE
@@ -46,7 +68,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- Whether a column was added, dropped, renamed or retyped. This costs a fraction of columns_of(). A restore changes the
+-- Whether a column was added, dropped, renamed or retyped, also in a table that the rule reads.
+-- This costs a fraction of columns_of(). A restore changes the
 -- columns' numbers and the OIDs of users' types, which do not count.
 CREATE OR REPLACE FUNCTION outbox.has_other_columns(target regclass, t outbox.tracking) RETURNS boolean LANGUAGE sql
 RETURN (SELECT ARRAY(SELECT (CASE WHEN is_original THEN number END, name, CASE WHEN outbox.is_built_in(type) THEN type END, mark)::text
@@ -55,6 +78,7 @@ RETURN (SELECT ARRAY(SELECT (CASE WHEN is_original THEN number END, name, CASE W
                              substring(attoptions::text FROM '=0e([0-9]{1,9})'))::text
                        FROM pg_attribute WHERE attrelid = target AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v'
                       ORDER BY attnum)
+            OR (t.traits_of_reads <> outbox.traits_of_reads(t.reads)) IS TRUE
           FROM (SELECT t.table_identity = outbox.identity_of(target) AS is_original OFFSET 0) AS tracked);
 
 -- The tracking that the next write would use. It is null if the table has lost its rule.
@@ -99,7 +123,7 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.warn_of_rules() RETURNS void
     LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
     SELECT CASE WHEN t.rule IS NULL THEN outbox.report_lost_rule(target, is_error => false)
-                ELSE outbox.warn_of_guess(target, t.warning) END
+                ELSE outbox.warn_of_guess(target, coalesce(t.fault, t.warning)) END
       FROM outbox.row_triggers(), outbox.next_tracking(target, function) AS t ORDER BY target
 $$;
 

@@ -2,13 +2,21 @@
 --
 -- They write nothing, so they also run on a standby. Their results name tables and columns, but never a row's values.
 
+-- The rules whose staged changes have committed without a flush. A standby cannot read an unlogged table.
+CREATE OR REPLACE FUNCTION outbox.staged_orphans() RETURNS SETOF jsonb LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT pg_is_in_recovery() THEN
+        RETURN QUERY SELECT DISTINCT shape FROM outbox.sql_edition_stage
+                      WHERE shape IS NOT NULL AND transaction_id IS DISTINCT FROM pg_current_xact_id_if_assigned();
+    END IF;
+END $$;
+
 -- The problems of triggers and rules. The second server's puller calls this too. Tables with the same cause share a row.
 CREATE OR REPLACE FUNCTION outbox.capture_problems() RETURNS TABLE (severity text, problem text, detail text)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
     WITH triggers AS MATERIALIZED (
         SELECT tgrelid::regclass AS target, (tgtype & 1) = 1 AS is_for_rows, tgenabled, tgparentid, relkind
-          FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid JOIN pg_class AS c ON c.oid = tgrelid
-         WHERE pronamespace = 'outbox'::regnamespace
+          FROM outbox.capture_triggers() JOIN pg_class AS c ON c.oid = tgrelid
     ), rules AS MATERIALIZED (
         SELECT target, outbox.next_tracking(target, function) AS t FROM outbox.row_triggers()
     ), found (severity, problem, target, cause) AS (
@@ -37,6 +45,20 @@ CREATE OR REPLACE FUNCTION outbox.capture_problems() RETURNS TABLE (severity tex
         UNION
         SELECT 'failing', 'capture disabled', target, 'its rule has neither a key nor a column left' FROM rules
          WHERE CASE WHEN (t).rule -> 'entity_id' = 'null' THEN NOT EXISTS (SELECT FROM outbox.published_columns(t)) END
+        UNION
+        SELECT 'failing', 'capture disabled', target, 'its rule cannot run: ' || (t).fault FROM rules WHERE (t).fault IS NOT NULL
+        UNION
+        SELECT CASE WHEN mode IS NULL THEN 'failing' ELSE 'degraded' END, 'capture disabled', target,
+               format('a trigger of its list in table %s is %s', items, CASE WHEN mode IS NULL THEN 'missing' ELSE 'disabled' END)
+          FROM (SELECT * FROM rules WHERE (t).lists IS NOT NULL OFFSET 0) AS with_lists, outbox.list_triggers(t)
+         WHERE definition IS NOT NULL AND coalesce(mode, 'D') = 'D'
+        UNION
+        SELECT DISTINCT 'failing', 'capture disabled', (shape ->> 'target')::oid::regclass,
+               'a writer has changed the setting outbox.staged, so some of its changes have made no events'
+          FROM outbox.staged_orphans() AS shape
+        UNION
+        SELECT 'degraded', 'rule needs review', target, 'there is no salt, so the mask sha256 redacts its values'
+          FROM rules WHERE outbox.lacks_salt((t).rule)
         UNION
         SELECT 'degraded', 'rule lost', target, 'a tool has removed its rule, so its writes fail once it is altered'
           FROM rules WHERE (t).rule IS NULL

@@ -18,17 +18,14 @@ IF to_regclass('outbox.sql_edition_backfill') IS NULL THEN
     COMMENT ON TABLE outbox.sql_edition_backfill IS 'The positions of unfinished backfills. Delete a row to start again.';
 END IF;
 
--- The columns that order the scan, and the schema of their operators. Those of pg_catalog would compare a citext as text,
--- and skip rows. The schema is null for a user's composite, array or range, whose input can run the CHECK of a domain.
+-- The columns that order the scan, and the schema of their operators. A type without one is refused,
+-- because its input can run the CHECK of a domain.
 CREATE OR REPLACE FUNCTION outbox.scan_key(target regclass, t outbox.tracking)
     RETURNS TABLE (place bigint, field text, type text, schema regnamespace, identity text) LANGUAGE sql STABLE AS $$
     SELECT place, format('%s::%s', outbox.field_sql('new_row', c), format_type(base_type, -1)), format_type(base_type, -1),
-           CASE WHEN outbox.is_built_in(base_type) OR typtype = 'e' THEN 'pg_catalog'::regnamespace
-                ELSE (SELECT opcnamespace::regnamespace FROM pg_opclass JOIN pg_am AS am ON am.oid = opcmethod
-                       WHERE opcintype = base_type AND opcdefault AND amname = 'btree') END,
-           concat_ws(':', t.table_identity, number, base_type, attcollation)
+           outbox.operator_schema(base_type), concat_ws(':', t.table_identity, number, base_type, attcollation)
       FROM unnest(outbox.key_of(target, t.columns)) WITH ORDINALITY AS k(name, place) JOIN unnest(t.columns) AS c USING (name)
-      JOIN pg_type AS y ON y.oid = base_type JOIN pg_attribute ON attrelid = target AND attnum = number
+      JOIN pg_attribute ON attrelid = target AND attnum = number
      ORDER BY place
 $$;
 
@@ -45,9 +42,6 @@ CREATE OR REPLACE FUNCTION outbox.comparison_sql(target regclass, t outbox.track
     LANGUAGE sql STABLE
 RETURN (SELECT coalesce(format('ROW(%s) OPERATOR(%s.%s) ROW', string_agg(field, ', ' ORDER BY place), min(schema::text), operator)
                         || other, 'true') FROM outbox.scan_key(target, t));
-
-CREATE OR REPLACE FUNCTION outbox.table_sql(target regclass) RETURNS text LANGUAGE sql STABLE
-RETURN format('%s %s AS new_row', (SELECT 'ONLY' FROM pg_class WHERE oid = target AND relkind = 'r'), target);
 
 -- The first keys with after_key < key <= last_key. It takes no lock, because a locked row could come back with a new key, and
 -- move the position.
@@ -80,10 +74,12 @@ BEGIN
     PERFORM outbox.check_event_type((t.rule ->> 'prefix') || '.snapshot');
     event_type := outbox.event_type_sql('INSERT', NULL, 'new_row', t);
     EXECUTE 'SELECT count(*) FROM ' || locked;
-    EXECUTE format('%s WHERE %s IS NOT NULL',
-                   outbox.insert_from_sql('INSERT', NULL, 'new_row', locked, 'id, event_type, headers',
-                                          format('outbox.next_id(), %s, $1', event_type), t),
-                   event_type)
+    EXECUTE CASE WHEN outbox.has_reader(t)
+                 THEN format($sql$SELECT count(outbox.lock_and_write((%L, NULL, %s, NULL, NULL, NULL, ARRAY[%s, 'USER'], $1))) FROM %s$sql$,
+                             outbox.shape_of(t), outbox.version_sql('new_row', t), outbox.initiator_id_sql('new_row', t), locked)
+                 ELSE format('%s WHERE %s IS NOT NULL',
+                             outbox.insert_from_sql('INSERT', NULL, 'new_row', locked, 'id, event_type, headers',
+                                                    format('outbox.next_id(), %s, $1', event_type), t), event_type) END
       USING '{"outbox-backfill": 0}'::jsonb;    -- no job of the second server has this ID
 END $$;
 
@@ -105,6 +101,8 @@ BEGIN
         PERFORM outbox.refuse_untracked(target);
     ELSIF t IS NULL THEN
         PERFORM outbox.report_lost_rule(target);
+    ELSIF t.fault IS NOT NULL THEN
+        PERFORM outbox.refuse_fault(target, t.fault);
     ELSIF outbox.was_altered_since_snapshot(target)         -- a rewritten table or partition would look empty
           OR EXISTS (SELECT FROM pg_partition_tree(target) JOIN pg_class ON oid = relid WHERE relfilenode <> pg_relation_filenode(oid)) THEN
         RAISE serialization_failure USING HINT = 'Retry the transaction.',

@@ -1,7 +1,9 @@
 -- The helpers of earlier versions that nothing calls any more.
 EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(oid::regprocedure::text, ', '), '') FROM pg_proc
           WHERE pronamespace = 'outbox'::regnamespace
-            AND proname IN ('branch_sql', 'is_secret', 'looks_secret', 'new_tracking', 'warn_of_hidden_key', 'without_new_secrets'));
+            AND proname IN ('branch_sql', 'is_secret', 'looks_secret', 'new_tracking', 'warn_of_hidden_key', 'without_new_secrets')
+             OR oid IN (to_regprocedure('outbox.advise(regclass, outbox.tracking, jsonb)'),
+                        to_regprocedure('outbox.exposed_columns(outbox.tracking, jsonb)')));
 
 -- Only new objects lose their privileges, so an update keeps what administrators have granted.
 PERFORM outbox.revoke_defaults(format('FUNCTION %s', oid::regprocedure), proacl)
@@ -22,6 +24,17 @@ ELSIF NOT is_update THEN
     PERFORM outbox.revoke_defaults('SCHEMA outbox', nspacl) FROM pg_namespace WHERE nspname = 'outbox';
     RAISE NOTICE 'installed the SQL edition of outbox_relay' USING
         DETAIL = 'Events stay in outbox.sql_edition_event until a server with the extension pulls them.';
+END IF;
+IF 'outbox.sql_edition_salt'::regclass <> ALL (older_relations) THEN
+    -- Only the purpose "backup" reads the backfills. An update from 1.5 has granted that to pullers too, which must not see the salt.
+    EXECUTE (SELECT coalesce(string_agg(format(
+                        'GRANT SELECT ON outbox.sql_edition_stage, outbox.sql_edition_lock, outbox.sql_edition_salt TO %s',
+                        grantee::regrole), ';'), '')
+               FROM pg_class, aclexplode(relacl)
+              WHERE oid = 'outbox.sql_edition_backfill'::regclass AND privilege_type = 'SELECT' AND grantee <> 0
+                AND has_sequence_privilege(grantee, 'outbox.lastval', 'SELECT')
+                AND NOT has_table_privilege(grantee, 'outbox.sql_edition_event', 'DELETE'));
+    PERFORM outbox.activate_keys();
 END IF;
 IF 'outbox.problems'::regproc <> ALL (older_functions) THEN
     GRANT USAGE ON SCHEMA outbox TO pg_monitor;

@@ -1,0 +1,203 @@
+-- The flush: writes the events of the staged changes, at the commit or on request (src/capture/queue/merged_events.cpp).
+
+-- "counts" has the numbers of skipped inserts, updates, deletes and truncations.
+CREATE OR REPLACE FUNCTION outbox.write_uncaptured(shape jsonb, reason text, counts bigint[]) RETURNS int LANGUAGE sql AS $$
+    INSERT INTO outbox.sql_edition_event (id, event_type, entity_type, initiator_id, initiator_type, headers, payload)
+    SELECT outbox.next_id(), 'outbox.uncaptured', shape ->> 'entity', session_user, 'USER',
+           nullif(jsonb_strip_nulls(jsonb_build_object('outbox-tenants', shape -> 'tenants')), '{}'),
+           json_build_object('data', json_build_object('table', shape -> 'table', 'user', session_user, 'reason', reason,
+                                                       'inserted', counts[1], 'updated', counts[2], 'deleted', counts[3],
+                                                       'truncated', counts[4]), 'previous_attributes', '{}'::json)
+    RETURNING 1
+$$;
+
+CREATE OR REPLACE FUNCTION outbox.without_place(versions outbox.row_version[], place int) RETURNS outbox.row_version[]
+    LANGUAGE sql IMMUTABLE
+RETURN versions[:place - 1] || versions[place + 1:];
+
+-- The version that one change leaves is the one that the next finds, so the two cancel each other. That holds in any order, as
+-- when a nested statement fires its trigger first, or two rows swap a deferrable key.
+CREATE OR REPLACE FUNCTION outbox.net_change(changes outbox.sql_edition_stage[]) RETURNS outbox.change LANGUAGE plpgsql AS $$
+DECLARE
+    c outbox.change;
+    s outbox.sql_edition_stage;
+    befores outbox.row_version[] := '{}';
+    afters outbox.row_version[] := '{}';
+    place int;
+    named text[];       -- the last initiator with an ID
+BEGIN
+    FOREACH s IN ARRAY changes LOOP
+        c.initiator := ARRAY[s.initiator_id, s.initiator_type];
+        named := CASE WHEN s.initiator_id IS NULL THEN named ELSE c.initiator END;
+        IF s.kind = 'item' THEN
+            c.edits := c.edits || s.edit;
+            CONTINUE;
+        END IF;
+        c.row_initiator := c.initiator;
+        IF (s.before).state IS NOT NULL THEN
+            c.latest := s.before;
+            place := array_position(afters, s.before);
+            IF place IS NULL THEN befores := befores || s.before; ELSE afters := outbox.without_place(afters, place); END IF;
+        END IF;
+        IF (s.after).state IS NOT NULL THEN
+            place := array_position(befores, s.after);
+            IF place IS NULL THEN afters := afters || s.after; ELSE befores := outbox.without_place(befores, place); END IF;
+        END IF;
+    END LOOP;
+    IF greatest(cardinality(befores), cardinality(afters)) > 1 THEN
+        RAISE cardinality_violation USING MESSAGE = format('several changed rows of table %s have the same entity_id', s.shape ->> 'table'),
+            DETAIL = 'A coalescing rule cannot merge them into one event.',
+            HINT = 'Make the columns of "entity_id" unique. This also happens if capture is bypassed between two changes of one row.';
+    END IF;
+    c.shape := s.shape;
+    c.before := befores[1];
+    c.after := afters[1];
+    c.latest := coalesce(c.after, c.latest);
+    c.initiator[1] := CASE WHEN named[2] = s.initiator_type THEN named[1] END;
+    RETURN c;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.write_entity(changes outbox.sql_edition_stage[], key text[]) RETURNS int LANGUAGE plpgsql AS $$
+DECLARE
+    c outbox.change := outbox.net_change(changes);
+    unchanged outbox.reading;
+BEGIN
+    IF cardinality(c.edits) > 1 THEN
+        c.edits := ARRAY(SELECT (list, item, sum(sign))::outbox.list_edit FROM unnest(c.edits) GROUP BY list, item HAVING sum(sign) <> 0);
+    END IF;
+    IF c.edits <> '{}' AND coalesce((c.before).state, (c.after).state) IS NULL THEN
+        unchanged := outbox.ask(c.shape, 'row', key);
+        IF unchanged.fault <> '' THEN
+            PERFORM outbox.skips(c.shape, 'UPDATE', unchanged.fault);
+        END IF;
+        c.before := unchanged.version;
+        c.after := c.before;
+        c.latest := c.before;
+    END IF;
+    RETURN outbox.write_change(c);
+END $$;
+
+-- Gives an event an ID after those of the changes before it. An UPDATE would read the end of the index, where all SERIALIZABLE
+-- writers conflict. The event is missing if outbox.emit() has skipped it.
+CREATE OR REPLACE FUNCTION outbox.renumber(old_id bigint) RETURNS int LANGUAGE plpgsql AS $$
+DECLARE
+    new_id CONSTANT bigint := outbox.next_id();
+    stand_in tid;
+BEGIN
+    INSERT INTO outbox.sql_edition_event (id, event_type, payload, initiator_type) VALUES (old_id, '', '{}', '')
+        ON CONFLICT (id) DO UPDATE SET id = new_id RETURNING CASE WHEN id = old_id THEN ctid END INTO stand_in;
+    IF stand_in IS NULL THEN
+        RETURN 1;
+    END IF;
+    DELETE FROM outbox.sql_edition_event WHERE ctid = stand_in;
+    RETURN 0;
+END $$;
+
+-- The places of the staged rows, newest first, and the slots to lock. If the chain lacks the row "first", something has changed
+-- the setting, such as RESET ALL, and only a scan finds all rows.
+CREATE OR REPLACE FUNCTION outbox.staged_rows(first_row tid, OUT places tid[], OUT slots int[]) LANGUAGE plpgsql AS $$
+BEGIN
+    WITH RECURSIVE chain (place, previous, slot) AS (
+        SELECT NULL::tid, outbox.last_staged(), NULL::int
+        UNION
+        SELECT s.* FROM chain, LATERAL (
+            SELECT ctid, previous, CASE WHEN shape ? 'locks' THEN outbox.slot_of(shape ->> 'entity', entity_id) END
+              FROM outbox.sql_edition_stage WHERE ctid = chain.previous AND transaction_id = pg_current_xact_id() OFFSET 0) AS s)
+    SELECT array_agg(place), array_agg(slot) FILTER (WHERE slot IS NOT NULL) INTO places, slots FROM chain WHERE place IS NOT NULL;
+    IF first_row IS NULL OR first_row = ANY (places) THEN
+        RETURN;
+    ELSIF EXISTS (SELECT FROM outbox.sql_edition_stage WHERE ctid = first_row) THEN
+        SELECT array_agg(ctid ORDER BY cmin::text::bigint DESC),
+               array_agg(outbox.slot_of(shape ->> 'entity', entity_id)) FILTER (WHERE shape ? 'locks' AND entity_id IS NOT NULL)
+          INTO places, slots FROM outbox.sql_edition_stage WHERE transaction_id = pg_current_xact_id();
+    END IF;
+END $$;
+
+-- Returns the number of events. They are in the order of each entity's first change, and those for skipped changes come last.
+-- If capture is off, it stays off until the commit.
+CREATE OR REPLACE FUNCTION outbox.write_staged(first_row tid, is_commit boolean) RETURNS bigint
+    LANGUAGE plpgsql SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    staged record := outbox.staged_rows(first_row);
+    ignored text := set_config('outbox.staged', '', true);
+    events bigint := 0;
+    off text[];
+    g record;
+BEGIN
+    ignored := outbox.lock_slots(staged.slots);
+    FOR g IN
+        WITH taken AS (DELETE FROM outbox.sql_edition_stage AS s USING unnest(staged.places) WITH ORDINALITY AS p (place, age)
+                        WHERE s.ctid = place RETURNING s, kind, entity_id, event, shape, reason, operation, key, age)
+        SELECT min(kind) AS kind, event, shape, reason, max(key) AS key,
+               array_agg(s ORDER BY age DESC) FILTER (WHERE entity_id IS NOT NULL) AS changes,
+               ARRAY[count(*) FILTER (WHERE operation = 'INSERT'), count(*) FILTER (WHERE operation = 'UPDATE'),
+                     count(*) FILTER (WHERE operation = 'DELETE'), count(*) FILTER (WHERE operation = 'TRUNCATE')] AS counts
+          FROM taken WHERE kind NOT IN ('wait', 'flush')
+         GROUP BY entity_id, event, shape, reason ORDER BY min(kind) = 'skipped', max(age) DESC
+    LOOP
+        off := CASE g.kind WHEN 'off' THEN ARRAY[g.reason] ELSE off END;
+        events := events + CASE g.kind WHEN 'off' THEN 0
+                                       WHEN 'event' THEN outbox.renumber(g.event)
+                                       WHEN 'skipped' THEN outbox.write_uncaptured(g.shape, g.reason, g.counts)
+                                       ELSE outbox.write_entity(g.changes, g.key) END;
+    END LOOP;
+    ignored := CASE WHEN off IS NOT NULL AND NOT is_commit THEN outbox.turn_off(off[1]) END;
+    RETURN events;
+END $$;
+
+-- It is a trigger of the stage, because a pending one on a user's table would block ALTER TABLE.
+--
+-- The first row of a chain only stages the step "flush", whose trigger is then queued behind all other deferred triggers. So the
+-- locks come after those of foreign keys, and cannot deadlock with them. If a trigger fires inside another, SET CONSTRAINTS has made
+-- it immediate. That must not split an entity's event, so it is deferred again.
+CREATE OR REPLACE FUNCTION outbox.flush_at_commit() RETURNS trigger
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    step outbox.sql_edition_stage;
+    ignored text;
+BEGIN
+    step.first := coalesce(NEW.first, NEW.ctid);
+    step.kind := 'flush';
+    IF pg_trigger_depth() > 1 THEN
+        SET CONSTRAINTS outbox.flush_at_commit DEFERRED;
+        step.kind := 'wait';
+    ELSIF NEW.kind = 'flush' THEN
+        ignored := outbox.write_staged(NEW.first, is_commit => true);
+        RETURN NULL;
+    END IF;
+    ignored := outbox.stage(step);
+    RETURN NULL;
+END $$;
+
+IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'outbox.sql_edition_stage'::regclass) THEN
+    CREATE CONSTRAINT TRIGGER flush_at_commit AFTER INSERT ON outbox.sql_edition_stage INITIALLY DEFERRED
+        FOR EACH ROW WHEN (NEW.previous IS NULL OR NEW.first IS NOT NULL) EXECUTE FUNCTION outbox.flush_at_commit();
+    ALTER TABLE outbox.sql_edition_stage ENABLE ALWAYS TRIGGER flush_at_commit;
+END IF;
+
+CREATE OR REPLACE FUNCTION outbox.flush() RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN CASE WHEN outbox.last_staged() IS NULL THEN 0 ELSE outbox.write_staged(NULL, is_commit => false) END;
+END $$;
+COMMENT ON FUNCTION outbox.flush IS 'Writes the events that wait for this transaction''s commit, and returns their number.';
+
+-- Until version 1.6 it only refused, and had another result type. A grant on that must not carry over.
+IF pg_get_function_result(to_regprocedure('outbox.capture_off(text)')) = 'text' THEN
+    DROP FUNCTION outbox.capture_off(text);
+END IF;
+
+-- It flushes first, or the previous state of a list would include the rows that are not captured.
+CREATE OR REPLACE FUNCTION outbox.capture_off(reason text DEFAULT NULL) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF octet_length(reason) > 1024 THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'reason is too long', DETAIL = 'It may have 1024 bytes.',
+            HINT = 'Say in a sentence why consumers will miss changes.';
+    ELSIF (outbox.off_row()).kind IS NULL THEN
+        PERFORM outbox.flush();
+        PERFORM outbox.turn_off(reason);
+    END IF;
+END $$;
+COMMENT ON FUNCTION outbox.capture_off IS
+    'Suppresses capture for the rest of the transaction. At commit, one outbox.uncaptured event per table reports that.';
+

@@ -1,0 +1,185 @@
+"""Rules with SQL, masks and lists in the SQL edition: migrations that break them, restores, other roles and concurrent writers."""
+
+import hashlib
+import random
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+import pytest
+
+from harness import roles, seeds, sql_edition, tracker
+from harness.sql_edition import SCRIPT, call, take
+
+TABLES = """CREATE TABLE t (id int PRIMARY KEY, kind int DEFAULT 1, is_public boolean DEFAULT true, email text DEFAULT 'SECRET');
+            CREATE TABLE kinds (id int PRIMARY KEY, name text, secret text DEFAULT 'SECRET'); INSERT INTO kinds VALUES (1, 'bug');
+            CREATE TABLE tags (t_id int, tag text, is_live boolean DEFAULT true, secret text DEFAULT 'SECRET');
+            SELECT outbox.set_mask_salt('pepper')"""
+RULE = {"condition": "is_public", "mask": {"email": "sha256"}, "enrich": {"name": "SELECT name FROM kinds WHERE id = $1.kind"},
+        "lists": {"tags": {"table": "tags", "key": "t_id", "value": "tag", "condition": "is_live"}}}
+WRITE = "INSERT INTO t (id) VALUES ({0}); INSERT INTO tags VALUES ({0}, 'a')"
+HASH = hashlib.sha256(b"pepperSECRET").hexdigest()
+
+
+def data(number):
+    return {"id": number, "kind": 1, "is_public": True, "email": HASH, "tags": ["a"], "name": "bug"}
+
+
+@pytest.fixture
+def pg(make_server):
+    server = sql_edition.install(sql_edition.stock_server(make_server))
+    roles.run(server, "ann", f"{TABLES}; {call('track', 't', RULE)}; GRANT ALL ON t, tags TO bob")
+    return server
+
+
+@pytest.fixture
+def ann(pg):
+    with pg.connect(user="ann") as session:
+        yield session
+
+
+def health(session):
+    status, reasons = session.execute("SELECT * FROM outbox.health()").fetchone()
+    return status, " ".join(reasons)
+
+
+BREAKING = {
+    "ALTER TABLE t DROP is_public, ADD is_public boolean DEFAULT true": "a column that its SQL uses is gone",
+    "ALTER TABLE kinds DROP name CASCADE; ALTER TABLE kinds RENAME secret TO name": "a column that its SQL uses is gone",
+    "ALTER TABLE t ALTER kind TYPE text": "operator does not exist",
+    "DROP TABLE kinds": "a table that its SQL reads is gone",
+    "ALTER TABLE kinds ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY": "has row security",
+    "ALTER TABLE tags DROP tag; ALTER TABLE tags RENAME secret TO tag": 'list "tags" is broken',
+    "ALTER TABLE tags DROP is_live": 'list "tags" is broken',
+}
+
+
+@pytest.mark.parametrize("migration", BREAKING)
+def test_a_migration_that_breaks_the_rule_fails_no_write_and_leaks_nothing(ann, migration):
+    ann.execute(WRITE.format(1))
+    assert take(ann) == [data(1)]
+    ann.execute(f"{WRITE.format(2)}; {migration}")
+    status, reasons = health(ann)
+    assert status == "failing" and BREAKING[migration] in reasons
+    ann.execute("INSERT INTO t (id) VALUES (3); INSERT INTO tags VALUES (3)")
+    ann.execute("DELETE FROM t")
+    events = take(ann, "json_build_array(event_type, payload -> 'data')")
+    assert [(kind, each["inserted"], each["updated"], each["deleted"]) for kind, each in events] == [
+        ("outbox.uncaptured", 1, 0, 0), ("outbox.uncaptured", 1, 1, 0), ("outbox.uncaptured", 0, 0, 3)]
+    assert "SECRET" not in str(events) and BREAKING[migration] in events[-1][1]["reason"]
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="cannot run"):
+        ann.execute("SELECT outbox.backfill('t')")
+    ann.execute(call("alter_rule", "t", dict.fromkeys(["condition", "enrich", "lists"])) + "; INSERT INTO t (id) VALUES (4)")
+    assert (health(ann)[0], take(ann, "event_type")) == ("ok", ["t.created"])
+
+
+def test_a_restored_rule_follows_the_renames_before_the_dump_and_redacts_without_its_salt(pg, ann):
+    ann.execute("ALTER TABLE t RENAME email TO mail; ALTER TABLE tags RENAME tag TO label; ALTER TABLE tags RENAME secret TO tag")
+    with sql_edition.restore(pg) as copy:
+        copy.execute("INSERT INTO tags VALUES (1, 'a'); INSERT INTO kinds VALUES (1, 'bug')")
+        copy.execute("INSERT INTO t VALUES (1)")
+        assert take(copy) == [{"id": 1, "kind": 1, "is_public": True, "mail": "[redacted]", "tags": ["a"], "name": "bug"}]
+        assert "no salt" in health(copy)[1]
+        copy.execute("SELECT outbox.set_mask_salt('pepper'); ALTER TABLE t ADD email text DEFAULT 'SECRET'; DELETE FROM tags")
+        assert take(copy) == [data(1) | {"mail": HASH, "tags": []}] and health(copy)[0] == "ok"
+
+
+def test_backfill_makes_the_payloads_of_capture(ann):
+    ann.execute(f"{WRITE.format(1)}; INSERT INTO t (id, is_public) VALUES (2, false)")
+    for rule in {}, dict.fromkeys(["enrich", "lists", "coalesce"]):
+        ann.execute(f"{call('alter_rule', 't', rule)}; DELETE FROM t WHERE id = 1")
+        ann.execute("DELETE FROM outbox.event; INSERT INTO t VALUES (1)")
+        ann.execute("SELECT outbox.backfill('t')")
+        created, snapshot = take(ann, "json_build_array(event_type, payload)")
+        assert snapshot == ["t.snapshot", created[1]]
+
+
+def test_untracking_or_dropping_leaves_no_trigger_on_the_list_s_table(ann):
+    generated = "SELECT count(*) FROM pg_proc WHERE proname ~ '^(capture|read|lists)_[0-9a-f]{12}$'"
+    ann.execute("""ALTER TABLE tags DISABLE TRIGGER USER""")
+    assert health(ann) == ("degraded", "capture disabled: table public.t: a trigger of its list in table public.tags is disabled")
+    ann.execute(f"{call('track', 't', RULE)}; {WRITE.format(1)}; SELECT outbox.untrack('t')")
+    assert take(ann) == [data(1)] and ann.execute(generated).fetchone() == (0,)
+    ann.execute(f"{call('track', 't', RULE)}; DROP TABLE t; DELETE FROM tags")
+    ann.execute("SELECT outbox.untrack('tags', if_exists => true)")
+    assert take(ann) == [] and ann.execute(generated).fetchone() == (0,)
+
+
+def test_a_rule_runs_no_code_of_another_role_and_takes_no_whole_row(pg, ann):
+    roles.run(pg, "bob", """CREATE FUNCTION theirs(int) RETURNS boolean IMMUTABLE RETURN true; CREATE DOMAIN checked AS int;
+                            CREATE TABLE bobs (t_id int); GRANT ALL ON bobs TO ann""")
+    ann.execute("CREATE VIEW hiding AS SELECT theirs(id) FROM kinds")
+    for change in ({"condition": "theirs(id)"}, {"variant": "SELECT theirs FROM hiding"}, {"variant": "$1.id::checked"},
+                   {"variant": "SELECT t_id FROM bobs"}, {"lists": {"l": {"table": "bobs", "key": "t_id", "value": "t_id"}}}):
+        with pytest.raises(psycopg.errors.InsufficientPrivilege, match="belongs to another role"):
+            ann.execute(call("alter_rule", "t", change))
+    for sql, problem in ("to_jsonb($1) - 'email'", "whole row"), ("1)), 2); SELECT (((3", "more than one"):
+        with pytest.raises(psycopg.errors.InvalidParameterValue, match=problem):
+            ann.execute(call("alter_rule", "t", {"variant": sql}))
+
+
+@pytest.mark.core
+def test_a_writer_cannot_read_the_salt_or_suppress_an_event_unnoticed(pg, ann):
+    ann.execute("SELECT outbox.grant_access('bob', 'application', 'testing', 'operator', 'pull')")
+    for sql in "TABLE outbox.sql_edition_salt", "TABLE outbox.sql_edition_stage", "SELECT outbox.capture_off()":
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            roles.run(pg, "bob", sql)
+    roles.run(pg, "bob", f"""INSERT INTO t VALUES (1); SELECT set_config('outbox.off', current_setting('outbox.staged'), true);
+                             INSERT INTO tags VALUES (1, 'a'); RESET ALL; {WRITE.format(2)}""")
+    assert take(ann) == [data(1), data(2)] and health(ann)[0] == "ok"
+    roles.run(pg, "bob", f"SET outbox.staged = '(99,1)'; {WRITE.format(3)}")
+    assert take(ann) == [] and health(ann)[0] == "failing" and "outbox.staged" in health(ann)[1]
+
+
+def test_an_update_activates_the_keys_that_1_6_has_ignored(make_server):
+    pg = sql_edition.stock_server(make_server)
+    pg.execute("CREATE ROLE ann LOGIN; CREATE ROLE dumper LOGIN; CREATE ROLE puller; ALTER DATABASE postgres OWNER TO ann")
+    with pg.connect(user="ann") as ann:
+        ann.execute(sql_edition.released_script("1.6"))
+        ann.execute(f"""{TABLES.rsplit(';', 1)[0]}; SET outbox.on_unsupported = warn;
+                        {call('track', 't', RULE | {'mask': {'Email': None}})};
+                        {call('track', 'kinds', {'condition': 'gone'})}; SELECT outbox.emit('a', '{{"data": 1}}');
+                        SELECT outbox.grant_access('dumper', 'backup'), outbox.grant_access('puller', 'pull', 'application')""")
+        with pytest.raises(psycopg.errors.UndefinedColumn, match="rule of table public.kinds has a key that was ignored"):
+            ann.execute(SCRIPT)
+        ann.execute(f"{call('alter_rule', 'kinds', {'condition': None})}; {SCRIPT} {WRITE.format(1)}")
+        assert take(ann) == [1, data(1) | {"email": None}]
+    pg.run_client("pg_dump", "--schema=outbox", user="dumper")
+    assert not pg.value("SELECT has_table_privilege('puller', 'outbox.sql_edition_salt', 'SELECT')")
+
+
+def change_issues(pg, isolation, seed, transactions):
+    """Each transaction changes its rows in one order, so the writers cannot deadlock by themselves."""
+    rng, outcomes = random.Random(seed), Counter()
+    with pg.connect(user="ann") as session:
+        for _ in range(transactions):
+            person = f"md5('{seed} {rng.randrange(3)}')::uuid"
+            statements = [rng.choice([
+                f"UPDATE issues SET name = '{rng.random()}' WHERE id = {issue}",
+                f"INSERT INTO issue_assignees (issue_id, assignee_id) VALUES ({issue}, {person}) ON CONFLICT DO NOTHING",
+                f"DELETE FROM issue_assignees WHERE issue_id = {issue} AND assignee_id = {person}",
+            ]) for issue in (f"md5('{number}')::uuid" for number in sorted(rng.sample(range(20), 2)))]
+            try:
+                with session.transaction():
+                    for statement in f"SET TRANSACTION ISOLATION LEVEL {isolation}", *statements:
+                        session.execute(statement)
+                outcomes["committed"] += 1
+            except psycopg.errors.SerializationFailure:
+                outcomes["serialization failures"] += 1
+    return outcomes
+
+
+@pytest.mark.parametrize("transactions", [25, pytest.param(1000, marks=pytest.mark.long)])
+def test_concurrent_writers_leave_no_stale_event_and_do_not_deadlock(pg, ann, transactions, note):
+    ann.execute((tracker.DEMO / "tables.sql").read_text(encoding="utf-8"))
+    ann.execute("INSERT INTO issues (id, name) SELECT md5(i::text)::uuid, '' FROM generate_series(0, 19) AS i")
+    seed = seeds.chosen()
+    for rules in "without rules", "with rules":
+        for isolation in "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE":
+            with ThreadPoolExecutor(8) as pool:
+                outcomes = sum(pool.map(lambda n: change_issues(pg, isolation, seed + n, transactions), range(8)), Counter())
+            assert pg.value(tracker.STALE_ISSUES) == 0 and pg.value("SELECT count(*) FROM outbox.sql_edition_stage") == 0
+            assert outcomes["committed"] > (8 * transactions - 1 if isolation == "READ COMMITTED" else transactions)
+            note(f"{isolation}, {rules}: {dict(outcomes)}")
+        ann.execute((tracker.DEMO / "plane.sql").read_text(encoding="utf-8"))
+    assert pg.value("SELECT count(DISTINCT entity_id) FROM outbox.event") == 20
