@@ -1,11 +1,12 @@
-"""What the SQL edition adds to a row: the instructions of an ordinary one, and the time of one after an ALTER TABLE."""
+"""What the SQL edition adds to a row: instructions under a plain rule and under Plane's, and the time after an ALTER TABLE."""
 
 import statistics
 import time
 
-from cachegrind import counted_server
+import plane
+from cachegrind import counted_server, instructions_of
 from capture_instructions import STATEMENTS, count, create_item, per_row
-from harness import releases, sql_edition
+from harness import releases, sql_edition, tracker
 from harness.postgres import Postgres
 
 BULK, SINGLE = 500, 200
@@ -14,6 +15,13 @@ MORE_TYPES = """ALTER TABLE item ADD doc jsonb DEFAULT '{"a": [1, 2]}', ADD tags
                                  ADD mood mood DEFAULT 'ok'"""
 CASES = {"in bulk": ("", 1, BULK), "single row": ("", SINGLE, 1),
          "single row with jsonb, an array and an enum": (MORE_TYPES, SINGLE, 1)}
+
+ISSUES = "generate_series(%(first)s::int, %(last)s::int) AS i"
+INSERT, ASSIGN, UPDATE = (statement.replace("%", "%%").format(numbers=ISSUES) for statement in plane.OPERATIONS.values())
+# The statements of one transaction, the number of transactions, and the issues in each.
+PLANE_CASES = {"Insert an issue": ([INSERT], 100, 1), "Assign it": ([ASSIGN], 100, 1), "Update it": ([UPDATE], 100, 1),
+               "Five writes to one issue": ([INSERT, ASSIGN, UPDATE, UPDATE, UPDATE], 100, 1),
+               "Bulk insert": ([INSERT], 1, BULK), "Bulk update": ([UPDATE], 1, BULK)}
 
 WIDTHS = (30, 300)
 ROWS, ROUNDS = 40, 5
@@ -44,6 +52,43 @@ def print_instructions(pg: Postgres) -> None:
     for name, base in untracked.items():
         added = current[name] - base
         print(f"| {name} | {added:,.0f} | {added / (released[name] - base):.3f} |")
+
+
+def count_issues(pg: Postgres, statements: list[str], first: int, transactions: int, rows: int) -> int:
+    with pg.connect() as session:
+        pid = session.info.backend_pid
+        session.execute("SET enable_seqscan = off; SET enable_bitmapscan = off; SET plan_cache_mode = force_generic_plan")
+        for start in range(first, first + transactions * rows, rows):
+            with session.transaction():
+                for statement in statements:
+                    session.execute(statement, {"first": start, "last": start + rows - 1}, prepare=True)
+    return instructions_of(pg, pid)
+
+
+def plane_instructions(pg: Postgres, capture: str) -> dict[str, float]:
+    pg.execute(f"""DROP SCHEMA IF EXISTS public, outbox CASCADE; CREATE SCHEMA public;
+                   {(tracker.DEMO / "tables.sql").read_text(encoding="utf-8")}; {capture};
+                   CREATE FUNCTION key(i int) RETURNS uuid IMMUTABLE RETURN md5(i::text)::uuid;
+                   INSERT INTO issue_types (id, name, is_epic) SELECT key(i), i, i = 0 FROM generate_series(0, 3) AS i""")
+    count_issues(pg, [INSERT], 0, 1, 1)   # the first session after DDL has extra work
+    totals: dict[str, float] = {}
+    first = 0
+    for case, (statements, transactions, rows) in PLANE_CASES.items():
+        first += 3 * BULK * (INSERT in statements)
+        once = count_issues(pg, statements, first, transactions, rows)
+        twice = count_issues(pg, statements, first + transactions * rows, 2 * transactions, rows)
+        totals[case] = (twice - once) / (transactions * rows)
+    return totals
+
+
+def print_plane_instructions(pg: Postgres) -> None:
+    untracked = plane_instructions(pg, "")
+    by_hand = plane_instructions(pg, "".join((plane.HERE / name).read_text(encoding="utf-8") for name in plane.SIDES["plpgsql"]))
+    rules = plane_instructions(pg, sql_edition.SCRIPT + (tracker.DEMO / "plane.sql").read_text(encoding="utf-8"))
+    print("\n| Plane's rules | Added instructions | Triggers by hand | Ratio |\n|---|---:|---:|---:|")
+    for case, base in untracked.items():
+        ours, theirs = rules[case] - base, by_hand[case] - base
+        print(f"| {case} | {ours:,.0f} | {theirs:,.0f} | {ours / theirs:.2f} |")
 
 
 def milliseconds_per_row(pg: Postgres, dbname: str) -> list[float]:
@@ -88,3 +133,4 @@ def run(model: Postgres) -> None:
     with counted_server(model.directory.parent / "edition-instructions", model.bin,
                         {"shared_preload_libraries": "", "autovacuum": "off"}) as pg:
         print_instructions(pg)
+        print_plane_instructions(pg)
