@@ -1,4 +1,5 @@
--- Plane's rules. The owner of the tables runs this file as a migration, after a superuser has run setup.sql.
+-- Plane's rules. The owner of the tables runs this file as a migration, after a superuser has run setup.sql,
+-- or after installing the SQL edition.
 -- By default, a rule finds the primary key, workspace_id, project_id and deleted_at. A soft delete is the deleted event.
 
 -- Plane saves some rows twice in a transaction, such as a new comment, so each entity makes one event per transaction.
