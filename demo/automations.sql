@@ -12,8 +12,8 @@ SELECT outbox.create_relay('automation_tasks', '{
     "event_types": "automation.requested", "transform": "public.automation_argument",
     "body": "celery", "task": "tasks.execute_automation_task", "exchange": "", "routing_key": "celery"}');
 
--- Each event makes exactly one request, however often the queue delivers it.
+-- Each event makes exactly one request, however often the queue delivers it. A backfill's snapshots start no automation.
 SELECT outbox.declare_queue('default', 'plane.event_stream.automations');
 SELECT outbox.create_inbox('automations', '{
     "queue": "plane.event_stream.automations", "handler": "public.request_automation",
-    "event_types": ["workitem.*", "issue.*"], "initiator_types": "!SYSTEM.*"}');
+    "event_types": ["workitem.*", "issue.*", "!*.snapshot"], "initiator_types": "!SYSTEM.*"}');

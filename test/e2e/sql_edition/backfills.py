@@ -167,11 +167,11 @@ def test_what_it_cannot_do_completely_and_safely_is_refused(pg, ann):
         call("backfill", "customers", {"max_row": 1}): "unknown option", "SELECT outbox.backfill(NULL)": "must not be null",
         **{call("backfill", "customers", {"max_rows": bad}): "from 1 to 10000" for bad in (0, 1.5, 10_001, None)},
         **{call("backfill", "customers", {option: "x"}): f'does not support the option "{option}".*\nHINT'
-           for option in ("where", "relay", "webhook", "max_rate")}}
+           for option in ("relay", "webhook", "max_rate")}}
     for sql, problem in refusals.items():
         with pytest.raises(psycopg.Error, match=problem):
             ann.execute(sql)
     ann.execute("SET outbox.on_unsupported = warn")
-    for options in {}, {"where": "false", "max_rows": 1}:
+    for options in {}, {"relay": "default", "max_rows": 1}:
         assert ann.execute(call("backfill", "customers", options)).fetchone() == (None,)
     assert take(ann) == []

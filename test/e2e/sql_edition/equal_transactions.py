@@ -139,6 +139,22 @@ def test_renamed_columns_and_tables_change_nothing(both):
     assert both.compared == 6
 
 
+def test_the_sql_and_its_functions_have_the_table_s_schema_as_their_search_path(both):
+    both.run("""CREATE EXTENSION citext; CREATE TABLE t (id int PRIMARY KEY, email citext);
+                CREATE TABLE staff (id int, email citext, junk int); INSERT INTO staff VALUES (2, 'ANN@x'), (2, 'Boss@x');
+                CREATE FUNCTION is_staff(citext) RETURNS boolean STABLE LANGUAGE sql AS 'SELECT $1 IN (SELECT email FROM staff)';
+                CREATE FUNCTION is_ann(citext) RETURNS boolean IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN $1 = 'ann@X'; END $$""")
+    both.run(call("track", "t", {
+        "condition": "email IS DISTINCT FROM 'Boss@x'",
+        "enrich": {"is_staff": "is_staff($1.email)", "row": "SELECT to_jsonb(s) FROM staff AS s WHERE email = $1.email"},
+        "lists": {"anns": {"table": "staff", "key": "id", "value": "email", "condition": "is_ann(email)"}}}))
+    both.run("INSERT INTO t VALUES (1, 'boss@x'), (2, 'ann@x')")
+    both.run("ALTER TABLE staff DROP junk, ADD plan text DEFAULT 'pro'; ALTER TABLE staff RENAME id TO number")
+    both.run("UPDATE t SET email = 'Ann@x' WHERE id = 2")
+    both.compare()
+    assert both.compared == 2
+
+
 def test_a_deferrable_key_coalesces(both):
     both.run("CREATE TABLE t (id int PRIMARY KEY DEFERRABLE, name text); INSERT INTO t VALUES (1, 'a'), (2, 'b')")
     assert both.attempt("SELECT outbox.track('t') -> 'coalesce'") == [(True,)]

@@ -44,10 +44,11 @@ def health(session):
 
 
 BREAKING = {
-    "ALTER TABLE t DROP is_public, ADD is_public boolean DEFAULT true": "a column that its SQL uses is gone",
-    "ALTER TABLE kinds DROP name CASCADE; ALTER TABLE kinds RENAME secret TO name": "a column that its SQL uses is gone",
+    "ALTER TABLE t DROP is_public, ADD is_public boolean DEFAULT true": 'column "is_public" of public.t, which is gone',
+    "ALTER TABLE kinds DROP name CASCADE; ALTER TABLE kinds RENAME secret TO name": 'column "name" of public.kinds, which is gone',
+    "CREATE EXTENSION citext; ALTER TABLE kinds ALTER name TYPE citext": "which has another type",
     "ALTER TABLE t ALTER kind TYPE text": "operator does not exist",
-    "DROP TABLE kinds": "a table that its SQL reads is gone",
+    "DROP TABLE kinds": '"kinds", which is gone',
     "ALTER TABLE kinds ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY": "has row security",
     "ALTER TABLE tags DROP tag; ALTER TABLE tags RENAME secret TO tag": 'list "tags" is broken',
     "ALTER TABLE tags DROP is_live": 'list "tags" is broken',
@@ -92,6 +93,20 @@ def test_backfill_makes_the_payloads_of_capture(ann):
         ann.execute("SELECT outbox.backfill('t')")
         created, snapshot = take(ann, "json_build_array(event_type, payload)")
         assert snapshot == ["t.snapshot", created[1]]
+
+
+def test_only_the_installer_can_filter_a_backfill(pg, ann):
+    ann.execute("""INSERT INTO t (id, is_public) SELECT i, i <> 2 FROM generate_series(1, 5) AS i;
+                   INSERT INTO kinds VALUES (2), (4); GRANT USAGE ON SCHEMA outbox TO bob;
+                   GRANT EXECUTE ON FUNCTION outbox.backfill TO bob""")
+    take(ann)
+    where = "id = 5 OR now() IS NOT NULL AND EXISTS (SELECT FROM kinds WHERE kinds.id = t.id AND name IS NULL)"
+    ann.execute(call("backfill", "t", {"where": "id = 1", "max_rows": 4}))
+    for options in {}, {"max_rows": 10}:    # another filter starts again
+        ann.execute(call("backfill", "t", options | {"where": where}))
+    assert take(ann, "entity_id") == ["1", "4", "5", "4", "5"]
+    with pytest.raises(psycopg.errors.InsufficientPrivilege, match='option "where"'):
+        roles.run(pg, "bob", call("backfill", "t", {"where": where}))
 
 
 def test_untracking_or_dropping_leaves_no_trigger_on_the_list_s_table(ann):

@@ -6,6 +6,7 @@
 --   parts       The SQL, with qualified names. Each part is a text, a column of the changed row, or a relation.
 --   relations   By recorded name, the tables and views that it reads, with the current names of their columns.
 --   reads       Whether its result can depend on other rows.
+--   path        The search path that it needs, if it calls a function that is not built in. See evaluate().
 --
 -- The changed row can be used only by its columns. Nothing could keep a renamed secret out of to_jsonb($1) - 'card'.
 
@@ -53,35 +54,53 @@ $$;
 CREATE OR REPLACE FUNCTION outbox.obstacle_in(class regclass, objects oid[]) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT min(obstacle) FROM outbox.reached_objects(array_fill(class, ARRAY[cardinality(objects)]), objects));
 
--- Returns the function's body as PostgreSQL prints it, its parse tree, and the relations and columns that it uses.
 -- Names are looked up as in the extension: in the table's schema, and in those of its columns' types.
-CREATE OR REPLACE FUNCTION outbox.try_sql(target regclass, body text, OUT printed text, OUT tree text, OUT used pg_depend[],
-                                          OUT obstacle text)
+CREATE OR REPLACE FUNCTION outbox.search_path_of(target regclass) RETURNS text LANGUAGE sql
+RETURN concat_ws(', ', quote_ident((outbox.name_of(target))[1]), (
+    SELECT string_agg(DISTINCT typnamespace::regnamespace::text, ', ') FROM unnest(outbox.columns_of(target))
+      JOIN pg_type AS y ON y.oid = base_type WHERE typtype = 'b' AND NOT outbox.is_built_in(base_type)), 'pg_temp');
+
+-- A user's function may rely on the search path, and so does IS DISTINCT FROM on a type such as citext. Generated code must not
+-- run under that path, where other roles may create functions. So such SQL runs by itself, and is planned for each call.
+-- "query" has one column, "value", and the inputs $4 and $5.
+CREATE OR REPLACE FUNCTION outbox.evaluate(path text, query text, type anyelement, new_inputs text[], old_inputs text[])
+    RETURNS anyelement LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    result record := ROW(set_config('search_path', path, true));
+BEGIN
+    EXECUTE query INTO result USING NULL, NULL, NULL, new_inputs, old_inputs;
+    RETURN result.value;
+END $$;
+
+-- Returns the function's body as PostgreSQL prints it, its parse tree, and the relations and columns that it uses.
+CREATE OR REPLACE FUNCTION outbox.try_sql(target regclass, key text, body text, OUT printed text, OUT tree text,
+                                          OUT used pg_depend[], OUT obstacle text)
     LANGUAGE plpgsql SET TimeZone = 'UTC' SET DateStyle = 'ISO' SET IntervalStyle = 'postgres' SET extra_float_digits = 1
     SET bytea_output = 'hex' SET lc_monetary = 'C' SET standard_conforming_strings = on AS $$
 DECLARE
     command CONSTANT text := format('CREATE FUNCTION outbox.trial(%1$s, %1$s) RETURNS int RETURN %2$s', target, body);
-    path CONSTANT text := concat_ws(', ', quote_ident((outbox.name_of(target))[1]), (
-        SELECT string_agg(DISTINCT typnamespace::regnamespace::text, ', ') FROM unnest(outbox.columns_of(target))
-          JOIN pg_type AS y ON y.oid = base_type WHERE typtype = 'b' AND NOT outbox.is_built_in(base_type)), 'pg_temp');
     trial oid;
 BEGIN
-    PERFORM set_config('search_path', path, true);
+    PERFORM set_config('search_path', outbox.search_path_of(target), true);
     EXECUTE command;
     SET LOCAL search_path = pg_catalog, pg_temp;
     trial := to_regproc('outbox.trial');
     used := ARRAY(SELECT d FROM pg_depend AS d WHERE classid = 'pg_proc'::regclass AND objid = trial);
     SELECT min(o.obstacle) INTO obstacle FROM unnest(used), outbox.obstacle_in(refclassid, ARRAY[refobjid]) AS o (obstacle)
-     WHERE refclassid <> 'pg_class'::regclass AND refobjid <> (SELECT reltype FROM pg_class WHERE oid = target);
+     WHERE refobjid NOT IN (target, (SELECT reltype FROM pg_class WHERE oid = target));
     SET LOCAL quote_all_identifiers = on;
     SELECT pg_get_function_sqlbody(trial), prosqlbody INTO printed, tree FROM pg_proc WHERE oid = trial;
     RAISE SQLSTATE 'OB000';
-EXCEPTION WHEN SQLSTATE 'OB000' THEN
-    NULL;
+EXCEPTION
+    WHEN SQLSTATE 'OB000' THEN
+        NULL;
+    WHEN syntax_error_or_access_rule_violation OR data_exception THEN
+        PERFORM outbox.fail(SQLSTATE, format('SQL of key "%s" is not valid: %s', key, SQLERRM),
+                            'Give one expression, or one query without a semicolon.');
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.refuse_sql(key text, problem text, advice text) RETURNS text LANGUAGE sql
-RETURN outbox.fail('invalid_parameter_value', format('SQL of rule key "%s" cannot be used: %s', key, problem), advice);
+RETURN outbox.fail('invalid_parameter_value', format('SQL of key "%s" cannot be used: %s', key, problem), advice);
 
 -- The catalog records no dependency on a built-in function, so this reads the parse tree.
 CREATE OR REPLACE FUNCTION outbox.check_tree(key text, tree text) RETURNS void LANGUAGE plpgsql AS $$
@@ -125,28 +144,37 @@ BEGIN
     RETURN parts;
 END $$;
 
--- PostgreSQL does not list the columns of a whole row, so all count as used if the SQL has one.
+CREATE OR REPLACE FUNCTION outbox.quoted_name_of(relation regclass) RETURNS text LANGUAGE sql STABLE
+RETURN outbox.quoted((outbox.name_of(relation))[1]) || '.' || outbox.quoted((outbox.name_of(relation))[2]);
+
+-- A recorded comparison has the casts and operators of its column's type. Those of built-in types suit one another, but the
+-- comparison of a varchar would ignore that it has become a citext. So this is null for them, and must stay the same.
+CREATE OR REPLACE FUNCTION outbox.own_type_of(relation regclass, number int) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT format_type(atttypid, NULL) FROM pg_attribute
+         WHERE attrelid = relation AND attnum = number AND NOT outbox.is_built_in(atttypid));
+
+-- "others" has the further columns of a relation, if the SQL may use its whole row.
 CREATE OR REPLACE FUNCTION outbox.relations_in(used pg_depend[], printed text) RETURNS jsonb LANGUAGE sql
-RETURN (SELECT coalesce(jsonb_object_agg(name, jsonb_build_object(
-                   'name', name, 'identity', outbox.identity_of(relation),
-                   'columns', (SELECT coalesce(jsonb_object_agg(attname, jsonb_build_object('name', attname, 'number', attnum)), '{}')
-                                 FROM pg_attribute WHERE attrelid = relation AND NOT attisdropped
-                                  AND (attnum = ANY (numbers) OR attnum > 0 AND strpos(printed, '".*') > 0)))), '{}')
+RETURN (SELECT coalesce(jsonb_object_agg(name, jsonb_strip_nulls(jsonb_build_object(
+                   'name', name, 'identity', outbox.identity_of(relation), 'others', CASE WHEN strpos(printed, '".*') > 0 THEN '[]'::jsonb END,
+                   'columns', (SELECT coalesce(jsonb_object_agg(attname, jsonb_build_object(
+                                          'name', attname, 'number', attnum, 'type', outbox.own_type_of(relation, attnum))), '{}')
+                                 FROM pg_attribute WHERE attrelid = relation AND attnum = ANY (numbers))))), '{}')
           FROM (SELECT refobjid, array_agg(refobjsubid) FROM unnest(used) WHERE refclassid = 'pg_class'::regclass GROUP BY 1)
-                   AS r (relation, numbers),
-               concat_ws('.', outbox.quoted((outbox.name_of(relation))[1]), outbox.quoted((outbox.name_of(relation))[2])) AS name
+                   AS r (relation, numbers), outbox.quoted_name_of(relation) AS name
          WHERE strpos(printed, name) > 0);
 
 CREATE OR REPLACE FUNCTION outbox.record_sql(target regclass, key text, sql text) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
-    is_condition CONSTANT boolean := key = 'condition';
+    is_condition CONSTANT boolean := key IN ('condition', 'where');
     own CONSTANT text := CASE WHEN is_condition THEN outbox.quoted((outbox.name_of(target))[2]) END;
     trial record;
     printed text;
     relations jsonb := '{}';
+    calls boolean;
 BEGIN
     -- The line break ends a comment. The last words show that the text has not left its parentheses.
-    SELECT * INTO trial FROM outbox.try_sql(target, format(
+    SELECT * INTO trial FROM outbox.try_sql(target, key, format(
         CASE WHEN is_condition THEN 'num_nulls(EXISTS (SELECT FROM %2$s WHERE (%1$s)), %3$L)' ELSE 'num_nulls(pg_typeof((%1$s)), %3$L)' END,
         sql || chr(10), target, 'the end'));
     printed := substring(trial.printed FROM format($re$^RETURN "num_nulls"[(]%s, 'the end'[)]\Z$re$, CASE
@@ -160,8 +188,13 @@ BEGIN
         relations := outbox.relations_in(trial.used, printed);
     END IF;
     PERFORM outbox.check_tree(key, trial.tree);
-    RETURN jsonb_build_object('parts', outbox.parts_of_sql(key, printed, own, relations), 'relations', relations,
-                              'reads', relations <> '{}' OR EXISTS (SELECT FROM unnest(trial.used) WHERE refclassid = 'pg_proc'::regclass));
+    calls := EXISTS (SELECT FROM unnest(trial.used) WHERE refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass));
+    RETURN jsonb_strip_nulls(jsonb_build_object(
+        'parts', (SELECT jsonb_agg(CASE WHEN part -> 'column' IS NULL THEN part ELSE part || jsonb_build_object(
+                                            'type', outbox.own_type_of(target, attnum)) END ORDER BY place)
+                    FROM jsonb_array_elements(outbox.parts_of_sql(key, printed, own, relations)) WITH ORDINALITY AS p (part, place)
+                    LEFT JOIN pg_attribute ON attrelid = target AND attname = (part ->> 'column')::name),
+        'relations', relations, 'reads', calls OR relations <> '{}', 'path', CASE WHEN calls THEN outbox.search_path_of(target) END));
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.refuse_obstacle(target regclass, obstacle text) RETURNS text LANGUAGE sql STRICT
@@ -172,8 +205,9 @@ RETURN outbox.fail('insufficient_privilege', format('rule of table %s cannot run
 -- A relation whose columns were renamed becomes a subquery with the recorded names.
 CREATE OR REPLACE FUNCTION outbox.relation_sql(relation jsonb, only_sql text) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT CASE WHEN bool_or(key <> value ->> 'name')
-                    THEN format('(SELECT %s FROM %s%s)', string_agg(format('%I AS %I', value ->> 'name', key), ', '
-                                                                    ORDER BY value -> 'number'), only_sql, relation ->> 'name')
+                    THEN format('(SELECT %s FROM %s%s)', array_to_string(
+                             array_agg(format('%I AS %I', value ->> 'name', key) ORDER BY value -> 'number')
+                             || ARRAY(SELECT quote_ident(jsonb_array_elements_text(relation -> 'others'))), ', '), only_sql, relation ->> 'name')
                     ELSE concat(only_sql, relation ->> 'name') END
           FROM jsonb_each(relation -> 'columns'));
 
@@ -195,27 +229,53 @@ CREATE OR REPLACE FUNCTION outbox.table_with(identity text) RETURNS regclass LAN
 RETURN (SELECT relation FROM CAST(split_part(identity, '/', 2) AS oid) AS relation
          WHERE outbox.identity_of(relation) = identity AND outbox.name_of(relation) IS NOT NULL);
 
+-- Null if the column was dropped.
+CREATE OR REPLACE FUNCTION outbox.column_name(relation regclass, number int) RETURNS text LANGUAGE sql STABLE
+RETURN CASE WHEN has_column_privilege(relation, number::smallint, 'SELECT') IS NOT NULL
+            THEN (pg_identify_object_as_address('pg_class'::regclass, relation, number)).object_names[3] END;
+
 -- As in the extension, a table that has taken the name replaces the recorded one. Its columns are known only by their names.
 -- A dropped column keeps its number, so that no later column of its name takes its place.
-CREATE OR REPLACE FUNCTION outbox.followed_relation(was jsonb) RETURNS jsonb LANGUAGE sql
-RETURN (SELECT CASE WHEN relation IS NULL THEN was ELSE jsonb_build_object(
-                   'name', concat_ws('.', outbox.quoted((outbox.name_of(relation))[1]), outbox.quoted((outbox.name_of(relation))[2])),
-                   'identity', outbox.identity_of(relation),
-                   'columns', (SELECT coalesce(jsonb_object_agg(key, jsonb_build_object('number', number, 'name', CASE
-                                   WHEN has_column_privilege(relation, number::smallint, 'SELECT') IS NOT NULL
-                                   THEN (pg_identify_object_as_address('pg_class'::regclass, relation, number)).object_names[3] END)), '{}')
-                                 FROM jsonb_each(was -> 'columns'), coalesce(
-                                     CASE WHEN outbox.identity_of(relation) = was ->> 'identity' THEN (value ->> 'number')::int END,
-                                     (SELECT attnum FROM pg_attribute WHERE attrelid = relation AND attname = (value ->> 'name')::name))
-                                     AS number)) END
-          FROM coalesce(to_regclass(was ->> 'name'), outbox.table_with(was ->> 'identity')) AS relation);
+CREATE OR REPLACE FUNCTION outbox.followed_relation(was jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    relation CONSTANT regclass := coalesce(to_regclass(was ->> 'name'), outbox.table_with(was ->> 'identity'));
+    identity CONSTANT text := outbox.identity_of(relation);
+    columns jsonb;
+BEGIN
+    IF relation IS NULL THEN
+        RETURN was;
+    END IF;
+    SELECT coalesce(jsonb_object_agg(key, value || jsonb_build_object('number', number, 'name', outbox.column_name(relation, number))), '{}')
+      INTO columns FROM jsonb_each(was -> 'columns'), coalesce(
+               CASE WHEN identity = was ->> 'identity' THEN (value ->> 'number')::int END,
+               (SELECT attnum FROM pg_attribute WHERE attrelid = relation AND attname = (value ->> 'name')::name)) AS number;
+    RETURN jsonb_set(was, '{others}', to_jsonb(ARRAY(
+               SELECT name FROM pg_attribute, outbox.column_name(relation, attnum) AS name
+                WHERE attrelid = relation AND attnum > 0 AND NOT columns ? name
+                  AND attnum NOT IN (SELECT (value ->> 'number')::int FROM jsonb_each(columns)) ORDER BY attnum)), create_if_missing => false)
+        || jsonb_build_object('name', outbox.quoted_name_of(relation), 'identity', identity, 'columns', columns);
+END $$;
 
+-- A part keeps the name of a dropped column under "lost".
 CREATE OR REPLACE FUNCTION outbox.followed_expression(was jsonb, current_names jsonb) RETURNS jsonb LANGUAGE sql
 RETURN was || jsonb_build_object(
-    'parts', (SELECT jsonb_agg(CASE WHEN part -> 'column' IS NULL THEN part
-                                    ELSE part || jsonb_build_object('column', current_names -> (part ->> 'column')) END ORDER BY place)
+    'parts', (SELECT jsonb_agg(CASE WHEN part ->> 'column' IS NULL THEN part
+                                    WHEN jsonb_exists(current_names, part ->> 'column')
+                                    THEN part || jsonb_build_object('column', current_names -> (part ->> 'column'))
+                                    ELSE part || jsonb_build_object('column', NULL, 'lost', part -> 'column') END ORDER BY place)
                 FROM jsonb_array_elements(was -> 'parts') WITH ORDINALITY AS p (part, place)),
     'relations', (SELECT coalesce(jsonb_object_agg(key, outbox.followed_relation(value)), '{}') FROM jsonb_each(was -> 'relations')));
+
+-- Each column that these expressions use: its relation, its recorded name and type, and its number, which is null if it is gone.
+CREATE OR REPLACE FUNCTION outbox.used_columns(expressions jsonb, target regclass, columns outbox.table_column[])
+    RETURNS TABLE (relation regclass, recorded_name text, recorded_type text, number int) LANGUAGE sql STABLE AS $$
+    SELECT target, coalesce(part ->> 'column', part ->> 'lost'), part ->> 'type', c.number
+      FROM jsonb_path_query(expressions, '$.*.parts[*]') AS part LEFT JOIN unnest(columns) AS c ON name = part ->> 'column'
+     WHERE part -> 'column' IS NOT NULL
+    UNION
+    SELECT to_regclass(r ->> 'name'), key, value ->> 'type', CASE WHEN value -> 'name' <> 'null' THEN (value ->> 'number')::int END
+      FROM jsonb_path_query(expressions, '$.*.relations.*') AS r, jsonb_each(r -> 'columns')
+$$;
 
 -- What a generated function assumes about the other tables that it reads. The names come from the catalog cache, as in columns_of().
 CREATE OR REPLACE FUNCTION outbox.traits_of_reads(relations regclass[]) RETURNS text LANGUAGE sql

@@ -115,9 +115,35 @@ RETURN coalesce((
                ELSE 'ELSE 1 END' END, outbox.field_sql(source, c), CASE WHEN starts_live THEN 2 ELSE 1 END)
       FROM outbox.columns_in(t, 'soft_delete') AS c, format_type(base_type, NULL) AS type_name), '0');
 
+-- The values of these columns as an array of texts.
+CREATE OR REPLACE FUNCTION outbox.texts_sql(source text, columns outbox.table_column[]) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT format('ARRAY[%s]::text[]', string_agg(format('CASE WHEN num_nulls(%1$s) = 0 THEN concat(%1$s) END',
+                                                             outbox.field_sql(source, c)), ', '))
+          FROM unnest(columns) AS c);
+
+-- The opposite of texts_sql(): a subquery with these columns.
+CREATE OR REPLACE FUNCTION outbox.typed_sql(texts text, columns outbox.table_column[], t outbox.tracking) RETURNS text LANGUAGE sql
+RETURN (SELECT format('(SELECT %s)', string_agg(format('%s[%s]::%s %s AS %s', texts, ordinality, format_type(base_type, -1),
+                                                       'COLLATE ' || nullif(attcollation, 0)::regcollation, outbox.quoted(name)), ', '))
+          FROM unnest(columns) WITH ORDINALITY
+          LEFT JOIN pg_attribute ON attrelid = (SELECT outbox.table_with(t.table_identity)) AND attnum = number);
+
 -- Its value can be null, which counts as false.
-CREATE OR REPLACE FUNCTION outbox.condition_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN coalesce('(' || outbox.expression_sql(t.expressions -> 'condition', jsonb_build_object('', source || '.%s')) || ')', 'true');
+CREATE OR REPLACE FUNCTION outbox.condition_sql(source text, t outbox.tracking) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    condition CONSTANT jsonb := t.expressions -> 'condition';
+    inputs outbox.table_column[];
+BEGIN
+    IF condition IS NULL THEN
+        RETURN 'true';
+    ELSIF NOT condition ? 'path' THEN
+        RETURN format('(%s)', outbox.expression_sql(condition, jsonb_build_object('', source || '.%s')));
+    END IF;
+    inputs := ARRAY(SELECT c FROM unnest(t.columns) AS c WHERE name = ANY (outbox.row_columns_in(jsonb_build_object('', condition))));
+    RETURN format('outbox.evaluate(%L, %L, NULL::boolean, %s, NULL)', condition ->> 'path',
+                  format('SELECT %s AS value FROM %s AS outbox_new', outbox.expression_sql(condition, '{"": "outbox_new.%s"}'),
+                         outbox.typed_sql('$4', inputs, t)), outbox.texts_sql(source, inputs));
+END $$;
 
 CREATE OR REPLACE FUNCTION outbox.watched_columns(t outbox.tracking) RETURNS SETOF outbox.table_column LANGUAGE sql STABLE AS $$
     SELECT c FROM unnest(t.columns) AS c

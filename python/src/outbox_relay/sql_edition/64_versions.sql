@@ -30,11 +30,6 @@ RETURN (SELECT jsonb_strip_nulls(jsonb_build_object(
             'locks', nullif(reads OR t.lists <> '{}', false)))
           FROM jsonb_path_match(t.expressions - 'condition', '$.*.reads == true') AS reads);
 
-CREATE OR REPLACE FUNCTION outbox.texts_sql(source text, columns outbox.table_column[]) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT format('ARRAY[%s]::text[]', string_agg(format('CASE WHEN num_nulls(%1$s) = 0 THEN concat(%1$s) END',
-                                                             outbox.field_sql(source, c)), ', '))
-          FROM unnest(columns) AS c);
-
 CREATE OR REPLACE FUNCTION outbox.digest_sql(source text, columns outbox.table_column[]) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT format('sha256(convert_to(concat(ROW(%s)), getdatabaseencoding()))', string_agg(outbox.field_sql(source, c), ', '))
           FROM unnest(columns) AS c);
@@ -108,13 +103,6 @@ RETURN (SELECT format('%s WHERE %s', outbox.table_sql(outbox.table_with(t.table_
                    CASE WHEN base_type IN ('int2'::regtype, 'int4'::regtype) THEN 'bigint' ELSE format_type(base_type, -1) END), ' AND '))
           FROM outbox.columns_in(t, 'entity_id') AS c);
 
--- The opposite of texts_sql(): a subquery with these columns.
-CREATE OR REPLACE FUNCTION outbox.typed_sql(texts text, columns outbox.table_column[], t outbox.tracking) RETURNS text LANGUAGE sql
-RETURN (SELECT format('(SELECT %s)', string_agg(format('%s[%s]::%s %s AS %s', texts, ordinality, format_type(base_type, -1),
-                                                       'COLLATE ' || nullif(attcollation, 0)::regcollation, outbox.quoted(name)), ', '))
-          FROM unnest(columns) WITH ORDINALITY
-          LEFT JOIN pg_attribute ON attrelid = (SELECT outbox.table_with(t.table_identity)) AND attnum = number);
-
 CREATE OR REPLACE FUNCTION outbox.is_sortable(type oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
     EXECUTE format('SELECT NULL::%s ORDER BY 1', format_type(type, -1));
@@ -149,24 +137,33 @@ RETURN (SELECT format('CASE WHEN %L IN (SELECT list FROM unnest($6)) THEN %s END
                    outbox.texts_sql('new_row', columns), outbox.current_items_sql(list), name, outbox.typed_sql('item', columns, list))))
           FROM (SELECT ARRAY(SELECT outbox.columns_in(list, 'columns'))) AS c (columns));
 
--- A query for the values of "variant" and "enrich", in the order of t.expressions.
-CREATE OR REPLACE FUNCTION outbox.answers_sql(t outbox.tracking) RETURNS text LANGUAGE sql
-RETURN (SELECT format('SELECT %s FROM %s AS outbox_new, %s AS outbox_old',
-                      string_agg(format('(%s) AS answer_%s', outbox.expression_sql(value, '{
-                          "($1).": "outbox_new.%s", "($2).": "outbox_old.%s", "($1 IS NULL)": "($4 IS NULL)", "($2 IS NULL)": "($5 IS NULL)",
-                          "(COALESCE($1, $2)).": "(CASE WHEN $4 IS NULL THEN outbox_old.%1$s ELSE outbox_new.%1$s END)",
-                          "(COALESCE($2, $1)).": "(CASE WHEN $5 IS NULL THEN outbox_new.%1$s ELSE outbox_old.%1$s END)"}'), ordinality), ', '),
-                      outbox.typed_sql('$4', outbox.input_columns(t), t), outbox.typed_sql('$5', outbox.input_columns(t), t))
-          FROM jsonb_each(t.expressions - 'condition') WITH ORDINALITY);
+-- One of "variant" and "enrich" as an item of a select list. Its type has no domains.
+CREATE OR REPLACE FUNCTION outbox.answer_sql(expression jsonb) RETURNS text LANGUAGE sql STABLE
+RETURN format('coalesce((%s), NULL)', outbox.expression_sql(expression, '{
+    "($1).": "outbox_new.%s", "($2).": "outbox_old.%s", "($1 IS NULL)": "($4 IS NULL)", "($2 IS NULL)": "($5 IS NULL)",
+    "(COALESCE($1, $2)).": "(CASE WHEN $4 IS NULL THEN outbox_old.%1$s ELSE outbox_new.%1$s END)",
+    "(COALESCE($2, $1)).": "(CASE WHEN $5 IS NULL THEN outbox_new.%1$s ELSE outbox_old.%1$s END)"}'));
 
--- The values of "variant" and "enrich" as columns of answers_sql(). An empty query gives their types, and runs none of them.
-CREATE OR REPLACE FUNCTION outbox.answer_columns(t outbox.tracking) RETURNS TABLE (key text, c outbox.table_column) LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.inputs_sql(t outbox.tracking) RETURNS text LANGUAGE sql
+RETURN format('%s AS outbox_new, %s AS outbox_old', outbox.typed_sql('$4', outbox.input_columns(t), t),
+              outbox.typed_sql('$5', outbox.input_columns(t), t));
+
+-- The values of "variant" and "enrich" as columns, with the SQL of each. A query without rows gives its type, and runs nothing.
+CREATE OR REPLACE FUNCTION outbox.answer_columns(t outbox.tracking) RETURNS TABLE (key text, c outbox.table_column, sql text)
+    LANGUAGE plpgsql AS $$
+DECLARE
+    path text;
+    query text;
 BEGIN
-    FOR key, c.number IN SELECT e.key, ordinality FROM jsonb_each(t.expressions - 'condition') WITH ORDINALITY AS e LOOP
-        c.name := 'answer_' || c.number;
-        EXECUTE format('SELECT pg_typeof(coalesce((SELECT %s FROM (%s) AS answers WHERE false), NULL))', c.name, outbox.answers_sql(t))
-           INTO c.base_type USING NULL, NULL, NULL, NULL::text[], NULL::text[];
+    FOR key, c.name, path, sql IN SELECT e.key, 'answer_' || ordinality, value ->> 'path', outbox.answer_sql(value)
+                                    FROM jsonb_each(t.expressions - 'condition') WITH ORDINALITY AS e LOOP
+        query := format('SELECT %s AS value FROM %s', sql, outbox.inputs_sql(t));
+        c.base_type := outbox.evaluate(coalesce(path, 'pg_catalog, pg_temp'),
+                                       format('SELECT pg_catalog.pg_typeof((%s WHERE false)) AS value', query), NULL::regtype, NULL, NULL);
         c.conversion := outbox.conversion_of(c.base_type);
+        IF path IS NOT NULL THEN
+            sql := format('outbox.evaluate(%L, %L, NULL::%s, $4, $5)', path, query, format_type(c.base_type, -1));
+        END IF;
         RETURN NEXT;
     END LOOP;
 END $$;
@@ -177,13 +174,13 @@ RETURN jsonb_build_object(
     'row', format('(SELECT %s FROM %s LIMIT 1), NULL::text, NULL::text, NULL::text[]', outbox.version_sql('new_row', t),
                   CASE WHEN t.rule -> 'entity_id' = 'null' THEN outbox.table_sql(outbox.table_with(t.table_identity))
                        ELSE outbox.lookup_sql(t) END),
-    'answers', (SELECT format('NULL::outbox.row_version, %s, %s, ARRAY[%s]::text[] FROM (%s OFFSET 0) AS answers',
+    'answers', (SELECT format('NULL::outbox.row_version, %s, %s, ARRAY[%s]::text[] FROM (SELECT %s FROM %s OFFSET 0) AS answers',
                               coalesce(min(format($$nullif(%s::text, '')$$, (c).name)) FILTER (WHERE key = 'variant'), 'NULL::text'),
                               coalesce(string_agg(format('%L || %s', to_json(substr(key, length('enrich.') + 1))::text || ':',
                                                          outbox.json_sql('answers', c, t.rule - 'mask')), $$ || ',' || $$)
                                            FILTER (WHERE key <> 'variant'), 'NULL::text'),
                               (SELECT string_agg(outbox.list_sql(name, list, outbox.current_items_sql(list)), ', ') FROM outbox.lists_of(t)),
-                              outbox.answers_sql(t))
+                              string_agg(sql || ' AS ' || (c).name, ', '), outbox.inputs_sql(t))
                   FROM outbox.answer_columns(t)),
     'previous', (SELECT format('NULL::outbox.row_version, NULL::text, NULL::text, ARRAY[%s]::text[]',
                                string_agg(outbox.previous_list_sql(name, list), ', ')) FROM outbox.lists_of(t)));

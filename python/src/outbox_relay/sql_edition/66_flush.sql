@@ -23,6 +23,7 @@ DECLARE
     s outbox.sql_edition_stage;
     befores outbox.row_version[] := '{}';
     afters outbox.row_version[] := '{}';
+    edits outbox.list_edit[];
     place int;
     named text[];       -- the last initiator with an ID
 BEGIN
@@ -30,7 +31,7 @@ BEGIN
         c.initiator := ARRAY[s.initiator_id, s.initiator_type];
         named := CASE WHEN s.initiator_id IS NULL THEN named ELSE c.initiator END;
         IF s.kind = 'item' THEN
-            c.edits := c.edits || s.edit;
+            edits := edits || s.edit;
             CONTINUE;
         END IF;
         c.row_initiator := c.initiator;
@@ -50,6 +51,7 @@ BEGIN
             HINT = 'Make the columns of "entity_id" unique. This also happens if capture is bypassed between two changes of one row.';
     END IF;
     c.shape := s.shape;
+    c.edits := edits;
     c.before := befores[1];
     c.after := afters[1];
     c.latest := coalesce(c.after, c.latest);

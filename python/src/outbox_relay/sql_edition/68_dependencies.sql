@@ -53,15 +53,18 @@ RETURN coalesce(
         SELECT type FROM unnest(t.columns)
          WHERE name = ANY (outbox.row_columns_in(t.expressions)) OR outbox.reads_own_row(t) AND jsonb_exists(t.rule -> 'entity_id', name)
         UNION SELECT c.type FROM outbox.lists_of(t), unnest((list).columns) AS c WHERE c.name = ANY (outbox.used_names((list).rule))
-        UNION SELECT atttypid FROM jsonb_path_query(t.expressions, '$.*.relations.*') AS relation, jsonb_each(relation -> 'columns')
-                JOIN pg_attribute ON attname = (value ->> 'name')::name WHERE attrelid = to_regclass(relation ->> 'name'))));
+        UNION SELECT atttypid FROM outbox.used_columns(t.expressions, target, t.columns)
+                JOIN pg_attribute ON attrelid = relation AND attnum = number)));
 
 -- Raises an error if PostgreSQL does not accept the rule's queries. It runs none of them.
 CREATE OR REPLACE FUNCTION outbox.check_queries(t outbox.tracking, target regclass) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     query text;
 BEGIN
-    EXECUTE format('SELECT FROM (SELECT (NULL::%s).*) AS new_row WHERE false AND %s', target, outbox.condition_sql('new_row', t));
+    PERFORM outbox.evaluate(coalesce(condition ->> 'path', 'pg_catalog, pg_temp'),
+                            format('SELECT (SELECT true FROM (SELECT (NULL::%s).*) AS outbox_new WHERE false AND (%s)) AS value', target,
+                                   outbox.expression_sql(condition, '{"": "outbox_new.%s"}')), NULL::boolean, NULL, NULL)
+       FROM (VALUES (t.expressions -> 'condition')) AS c (condition) WHERE condition IS NOT NULL;
     FOR query IN SELECT value FROM jsonb_each_text(CASE WHEN outbox.has_reader(t) THEN outbox.reader_queries(t) END) LOOP
         EXECUTE format('SELECT WHERE false AND EXISTS (SELECT %s)', query)
           USING NULL, NULL, NULL::text[], NULL::text[], NULL::text[], NULL::outbox.list_edit[];
@@ -70,15 +73,18 @@ END $$;
 
 CREATE OR REPLACE FUNCTION outbox.fault_of(t outbox.tracking, target regclass) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-    fault CONSTANT text := CASE
-        WHEN EXISTS (SELECT FROM outbox.sql_of(t.rule) WHERE (t.expressions ? array_to_string(path, '.')) IS NOT TRUE)
-             OR t.rule ? 'lists' AND t.lists IS NULL THEN 'an earlier version has set it'
-        WHEN NOT outbox.row_columns_in(t.expressions) <@ outbox.column_names(t.columns)
-             OR jsonb_path_match(t.expressions, '$.*.relations.*.columns.*.name == null') THEN 'a column that its SQL uses is gone'
-        WHEN outbox.coalesces(t.rule) AND t.rule -> 'entity_id' = 'null' THEN 'its key is gone'
-        ELSE coalesce((SELECT min(format('list "%s" is broken: %s', name, (list).fault)) FROM outbox.lists_of(t) WHERE (list).fault IS NOT NULL),
-                      CASE WHEN array_position(outbox.relations_of(t), NULL) > 0 THEN 'a table that its SQL reads is gone' END,
-                      outbox.obstacle_of(t, target)) END;
+    fault CONSTANT text := coalesce(
+        CASE WHEN EXISTS (SELECT FROM outbox.sql_of(t.rule) WHERE (t.expressions ? array_to_string(path, '.')) IS NOT TRUE)
+                  OR t.rule ? 'lists' AND t.lists IS NULL THEN 'an earlier version has set it'
+             WHEN outbox.coalesces(t.rule) AND t.rule -> 'entity_id' = 'null' THEN 'its key is gone' END,
+        (SELECT min(format('list "%s" is broken: %s', name, (list).fault)) FROM outbox.lists_of(t) WHERE (list).fault IS NOT NULL),
+        (SELECT 'its SQL reads ' || min(name #>> '{}') || ', which is gone'
+           FROM jsonb_path_query(t.expressions, '$.*.relations.*.name') AS name WHERE to_regclass(name #>> '{}') IS NULL),
+        (SELECT min(format('its SQL uses column "%s" of %s, which %s', recorded_name, relation,
+                           CASE WHEN number IS NULL THEN 'is gone' ELSE 'has another type' END))
+           FROM outbox.used_columns(t.expressions, target, t.columns)
+          WHERE number IS NULL OR outbox.own_type_of(relation, number) IS DISTINCT FROM recorded_type),
+        outbox.obstacle_of(t, target));
 BEGIN
     IF fault IS NULL THEN
         PERFORM outbox.check_queries(t, target);
@@ -90,7 +96,7 @@ END $$;
 
 CREATE OR REPLACE FUNCTION outbox.refuse_fault(target regclass, fault text) RETURNS text LANGUAGE sql
 RETURN outbox.fail('object_not_in_prerequisite_state', format('rule of table %s cannot run: %s', target, fault),
-                   'Correct the rule with outbox.alter_rule().');
+                   'Correct the rule, and set it with outbox.track() or outbox.alter_rule().');
 
 CREATE OR REPLACE FUNCTION outbox.with_reads(t outbox.tracking, target regclass) RETURNS outbox.tracking LANGUAGE plpgsql AS $$
 DECLARE
@@ -145,6 +151,11 @@ BEGIN
         t.warning := outbox.warning_of(t, 'These columns have the names of lists or of fields of "enrich", and are left out', namesakes);
     END IF;
     t := outbox.with_followed_sql(t, current_names);
+    namesakes := ARRAY(SELECT format('%s.%I', relation, recorded_name) FROM outbox.used_columns(t.expressions, target, t.columns)
+                         JOIN pg_attribute ON attrelid = relation AND attname = recorded_name::name AND attnum <> number ORDER BY 1);
+    IF (strpos(t.warning, array_to_string(namesakes, ', ')) > 0) IS NOT TRUE THEN
+        t.warning := outbox.warning_of(t, 'The SQL does not read these columns, though it read earlier ones of their names', namesakes);
+    END IF;
     FOR l IN SELECT name, outbox.followed_list(name, list) AS list FROM outbox.lists_of(t) LOOP
         t.lists := jsonb_set(t.lists, ARRAY[l.name], to_jsonb(l.list));
         t.rule := jsonb_set(t.rule, ARRAY['lists', l.name], outbox.list_rule(l.list, t.rule #>> ARRAY['lists', l.name, 'table'], target));

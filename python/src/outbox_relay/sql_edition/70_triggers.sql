@@ -72,8 +72,8 @@ BEGIN
     END IF;
     PERFORM set_config(flag, warning, true);
     RAISE WARNING 'rule of table % could not follow a migration', target USING DETAIL = warning,
-        HINT = 'Check it in outbox.rules. Set it again with outbox.track(), or with Track in a new Django migration, '
-               || 'and name each column that it leaves out in "exclude" or "include".';
+        HINT = 'Check it in outbox.rules. Set it again with outbox.track(), or with Track in a new Django migration. '
+               || 'If it leaves out columns, name each in "exclude" or "include".';
 END $$;
 
 -- PL/pgSQL initializes the expression of an assignment once per transaction, and those of an INSERT for each row.

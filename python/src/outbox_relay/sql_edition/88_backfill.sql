@@ -84,11 +84,13 @@ BEGIN
 END $$;
 
 -- Locks the table as a writer does, which keeps its columns and its rule as they are, and returns its tracking.
+-- The option "where" becomes a part of its condition.
 --
 -- Planning a query runs the functions in a table's indexes, constraints and statistics, which its owner can add at any moment.
-CREATE OR REPLACE FUNCTION outbox.open_for_backfill(target regclass) RETURNS outbox.tracking LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.open_for_backfill(target regclass, filter text) RETURNS outbox.tracking LANGUAGE plpgsql AS $$
 DECLARE
     t outbox.tracking;
+    filtered jsonb;
 BEGIN
     EXECUTE format('LOCK TABLE %s IN ROW EXCLUSIVE MODE', target);
     PERFORM outbox.fail('insufficient_privilege', format('table %s belongs to another role', oid::regclass),
@@ -114,6 +116,11 @@ BEGIN
         RAISE feature_not_supported USING MESSAGE = format('cannot backfill table %s with the types of its key', target),
             DETAIL = 'A key needs built-in types and enums, or only types of one extension.',
             HINT = 'Send its rows with outbox.emit().';
+    ELSIF filter IS NOT NULL THEN
+        filtered := outbox.record_sql(target, 'where', filter);
+        filtered := coalesce(t.expressions -> 'condition', '{}') || filtered || jsonb_build_object(
+            'parts', coalesce((t.expressions #> '{condition,parts}') || '" AND "', '[]') || (filtered -> 'parts'));
+        t.expressions := coalesce(t.expressions, '{}') || jsonb_build_object('condition', filtered);
     END IF;
     RETURN t;
 END $$;
@@ -136,19 +143,19 @@ BEGIN
     END IF;
 END $$;
 
-CREATE OR REPLACE FUNCTION outbox.backfill_loop_hint(target regclass) RETURNS text LANGUAGE sql STABLE
+CREATE OR REPLACE FUNCTION outbox.backfill_loop_hint(target regclass, filter text) RETURNS text LANGUAGE sql STABLE
 RETURN format('Outside a transaction block, run: DO $$ BEGIN WHILE outbox.backfill(%L, %L) > 0 LOOP COMMIT; END LOOP; END $$;',
-              target, '{"max_rows": 1000}');
+              target, jsonb_strip_nulls(jsonb_build_object('max_rows', 1000, 'where', filter)));
 
-CREATE OR REPLACE FUNCTION outbox.backfill_whole(target regclass, max_rows int) RETURNS int LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.backfill_whole(target regclass, max_rows int, filter text) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
-    t CONSTANT outbox.tracking := outbox.open_for_backfill(target);
+    t CONSTANT outbox.tracking := outbox.open_for_backfill(target, filter);
     keys CONSTANT text[] := outbox.read_keys(target, t, max_rows + 1, 'ASC');
     scanned CONSTANT int := coalesce(array_length(keys, 1), 0);
 BEGIN
     IF scanned > max_rows THEN
-        PERFORM outbox.refuse(format('a backfill of more than %s rows in one call', max_rows), outbox.backfill_loop_hint(target),
-                              'No row is sent.');
+        PERFORM outbox.refuse(format('a backfill of more than %s rows in one call', max_rows),
+                              outbox.backfill_loop_hint(target, filter), 'No row is sent.');
         RETURN NULL;
     END IF;
     PERFORM outbox.insert_snapshots(target, t, keys, waits => true), outbox.warn_of_omissions(target, t, NULL);
@@ -156,10 +163,11 @@ BEGIN
 END $$;
 
 -- The position commits with the events. Two callers take turns, because each would otherwise miss the other's position.
-CREATE OR REPLACE FUNCTION outbox.backfill_chunk(target regclass, max_rows int) RETURNS int LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.backfill_chunk(target regclass, max_rows int, filter text) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
-    t CONSTANT outbox.tracking := outbox.open_for_backfill(target);
-    identity CONSTANT text := (SELECT string_agg(k.identity, ',' ORDER BY place) FROM outbox.scan_key(target, t) AS k);
+    t CONSTANT outbox.tracking := outbox.open_for_backfill(target, filter);
+    identity CONSTANT text := (SELECT string_agg(k.identity, ',' ORDER BY place) FROM outbox.scan_key(target, t) AS k)
+                              || coalesce(outbox.digest(filter), '');
     was outbox.sql_edition_backfill;
     keys text[];
     scanned int;
@@ -176,7 +184,7 @@ BEGIN
         RETURN 0;
     ELSIF was.transaction_id = pg_current_xact_id() THEN
         RAISE active_sql_transaction USING MESSAGE = 'cannot backfill another chunk in the same transaction',
-            DETAIL = 'The rows of all chunks would stay locked.', HINT = outbox.backfill_loop_hint(target);
+            DETAIL = 'The rows of all chunks would stay locked.', HINT = outbox.backfill_loop_hint(target, filter);
     END IF;
     PERFORM outbox.insert_snapshots(target, t, keys, waits => max_rows = 1), outbox.warn_of_omissions(target, t, was.advanced_at);
     INSERT INTO outbox.sql_edition_backfill
@@ -189,7 +197,6 @@ CREATE OR REPLACE FUNCTION outbox.check_backfill_options(options jsonb, row_limi
 DECLARE
     by_filter CONSTANT text := 'Omit it. Every destination whose "event_types" match gets the snapshots.';
     instead CONSTANT jsonb := jsonb_build_object('relay', by_filter, 'webhook', by_filter,
-        'where', 'Send the whole table, or send those rows with outbox.emit().',
         'max_rate', 'Use "max_rows", and sleep between the calls.');
 BEGIN
     IF jsonb_typeof(options) <> 'object' THEN
@@ -197,11 +204,17 @@ BEGIN
     ELSIF options ->> 'max_rows' !~ '^[1-9][0-9]*$' OR options -> 'max_rows' NOT BETWEEN '1' AND to_jsonb(row_limit) THEN
         RAISE invalid_parameter_value USING MESSAGE = format('option "max_rows" must be an integer from 1 to %s', row_limit),
             HINT = 'That many rows stay locked until the commit.';
+    ELSIF NOT outbox.is_name(options -> 'where') THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'option "where" must be SQL in a string', HINT = 'An example is "id > 7".';
+    ELSIF options ? 'where'
+          AND NOT pg_has_role(coalesce(nullif(current_setting('role'), 'none'), session_user), outbox.installer()::oid, 'USAGE') THEN
+        RAISE insufficient_privilege USING MESSAGE = 'permission denied for the option "where"',
+            HINT = format('Its SQL runs as role %s, so only that role and its members may pass it.', outbox.installer());
     END IF;
-    PERFORM outbox.fail('invalid_parameter_value', format('unknown option "%s"', key), 'The only option is "max_rows".')
-       FROM jsonb_object_keys(options - 'max_rows') AS key WHERE NOT jsonb_exists(instead, key);
+    PERFORM outbox.fail('invalid_parameter_value', format('unknown option "%s"', key), 'The options are "max_rows" and "where".')
+       FROM jsonb_object_keys(options - 'max_rows' - 'where') AS key WHERE NOT jsonb_exists(instead, key);
     PERFORM outbox.refuse(format('the option "%s" of a backfill', key), instead ->> key, 'No row is sent.')
-       FROM jsonb_object_keys(options - 'max_rows') AS key;
+       FROM jsonb_object_keys(options - 'max_rows' - 'where') AS key;
     RETURN NOT FOUND;
 END $$;
 
@@ -230,15 +243,15 @@ BEGIN
     max_rows := options ->> 'max_rows';
     LOOP
         BEGIN
-            RETURN CASE WHEN max_rows IS NULL THEN outbox.backfill_whole(target, row_limit)
-                        ELSE outbox.backfill_chunk(target, max_rows) END;
+            RETURN CASE WHEN max_rows IS NULL THEN outbox.backfill_whole(target, row_limit, options ->> 'where')
+                        ELSE outbox.backfill_chunk(target, max_rows, options ->> 'where') END;
         EXCEPTION WHEN lock_not_available OR deadlock_detected OR serialization_failure THEN
             attempts := attempts + 1;
             IF SQLSTATE = '40001' AND current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
                 RAISE;
             ELSIF max_rows IS NULL AND attempts = 30 THEN
                 RAISE lock_not_available USING MESSAGE = format('could not lock all rows of table %s', target),
-                    HINT = outbox.backfill_loop_hint(target);
+                    HINT = outbox.backfill_loop_hint(target, options ->> 'where');
             END IF;
             max_rows := (max_rows + 3) / 4;
         END;

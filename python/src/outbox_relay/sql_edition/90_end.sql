@@ -1,9 +1,9 @@
--- The helpers of earlier versions that nothing calls any more.
-EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(oid::regprocedure::text, ', '), '') FROM pg_proc
+-- The helpers of earlier versions that nothing calls any more, or that now have more arguments.
+EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(oid::regprocedure::text, ', '), '') FROM pg_proc AS p
           WHERE pronamespace = 'outbox'::regnamespace
-            AND proname IN ('branch_sql', 'is_secret', 'looks_secret', 'new_tracking', 'warn_of_hidden_key', 'without_new_secrets')
-             OR oid IN (to_regprocedure('outbox.advise(regclass, outbox.tracking, jsonb)'),
-                        to_regprocedure('outbox.exposed_columns(outbox.tracking, jsonb)')));
+            AND (proname IN ('branch_sql', 'is_secret', 'looks_secret', 'new_tracking', 'warn_of_hidden_key', 'without_new_secrets')
+                 OR (proname, pronargs) IN (('advise', 3), ('exposed_columns', 2), ('open_for_backfill', 1), ('backfill_whole', 2),
+                                            ('backfill_chunk', 2), ('backfill_loop_hint', 1))));
 
 -- Only new objects lose their privileges, so an update keeps what administrators have granted.
 PERFORM outbox.revoke_defaults(format('FUNCTION %s', oid::regprocedure), proacl)
