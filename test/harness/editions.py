@@ -51,8 +51,8 @@ def connected(make_server, name):
 
 
 class Editions:
-    def __init__(self, native, edition):
-        self.sessions = native, edition
+    def __init__(self, pg, native, edition):
+        self.pg, self.sessions = pg, (native, edition)
         self.compared = 0
 
     def attempt(self, sql):
@@ -88,11 +88,11 @@ class Editions:
 @contextmanager
 def side_by_side(start_installed):
     """The ordinary role `ann` in two databases of one server, which have one edition each."""
-    pg = start_installed(outbox_relay__databases="none", outbox_relay__mask_salt=SALT)
+    pg = start_installed(outbox_relay__databases="none", outbox_relay__mask_salt=SALT, autovacuum="off")
     pg.execute("""CREATE ROLE ann LOGIN; ALTER DATABASE postgres OWNER TO ann;
                   SELECT outbox.grant_access('ann', 'migration', 'application', 'testing', 'operator');
                   GRANT EXECUTE ON FUNCTION outbox.grant_access TO ann""")
     pg.execute("CREATE DATABASE app OWNER ann")
     with pg.connect(user="ann", prepare_threshold=None) as native, pg.connect("app", "ann", prepare_threshold=None) as edition:
         edition.execute(f"{sql_edition.SCRIPT} SELECT outbox.set_mask_salt('{SALT}')")
-        yield Editions(native, edition)
+        yield Editions(pg, native, edition)

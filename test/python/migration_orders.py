@@ -249,14 +249,15 @@ class Payer(models.Model):
 """
 
 
-@pytest.mark.parametrize("edition", ["extension"])
+@pytest.mark.parametrize("edition", ["extension", "sql"])
 def test_lists_conditions_many_to_many_tables_and_sql_need_no_migrations(project):
     rule = {"condition": "note IS NOT NULL", "lists": {"lines": {"table": "billing_line", "key": "invoice_id", "value": "note"}},
             "enrich": {"payers": "(SELECT count(*) FROM billing_payer)"}}
     project.add("billing", create("Label"), create("Invoice", "note", "iban"), create("Line", "note"), create("Payer"),
                 'AddField("Invoice", "labels", models.ManyToManyField("billing.Label"))',
                 'AddField("Line", "invoice", models.ForeignKey("billing.Invoice", models.CASCADE, null=True))')
-    project.add("events", f'Track("billing.Invoice", {rule})', 'Track("billing.Invoice_labels", {"exclude": ["label_id"]})',
+    project.add("events", "InstallSqlEdition()", f'Track("billing.Invoice", {rule})',
+                'Track("billing.Invoice_labels", {"exclude": ["label_id"]})',
                 '''RunSQL("""SELECT outbox.alter_rule('billing_invoice', '{"mask": {"iban": "redact"}}');
                              SELECT outbox.track('billing_payer')""")''', after=["billing"])
     project.add("billing", 'RenameField("Line", "note", "label")', 'RenameField("Line", "invoice", "bill")',

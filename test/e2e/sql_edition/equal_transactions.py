@@ -2,6 +2,7 @@
 
 import random
 from collections import Counter
+from contextlib import ExitStack
 
 import pytest
 
@@ -30,7 +31,9 @@ RULES = {
 
 @pytest.fixture
 def both(start_installed):
-    with side_by_side(start_installed) as editions:
+    with side_by_side(start_installed) as editions, ExitStack() as stack:
+        for session in editions.sessions:   # old snapshots prevent pruning, so a bulk statement meets the rows in one order
+            stack.enter_context(editions.pg.connect(session.info.dbname)).execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
         yield editions
 
 
@@ -94,6 +97,8 @@ def run_transactions(both, rng, statement, table, count):
         last = {"off": f"SELECT outbox.capture_off('scrub'); UPDATE {table} SET point = 0", "abort": "ROLLBACK; BEGIN",
                 "DDL": f"UPDATE {table} SET point = {number + 1}; ALTER TABLE {table} ADD c{number} int DEFAULT 7"}
         both.run(f"BEGIN; {'; '.join(steps[name]() for name in names)}; {last.get(ending, '')}; COMMIT")
+        if ending == "DDL":     # to the extension, a row that lacks the new column is changed by any UPDATE
+            both.run(f"UPDATE {table} SET point = point")
         both.compare()
         counts.update([*names, ending])
     return counts
@@ -143,7 +148,8 @@ def test_the_sql_and_its_functions_have_the_table_s_schema_as_their_search_path(
     both.run("""CREATE EXTENSION citext; CREATE TABLE t (id int PRIMARY KEY, email citext);
                 CREATE TABLE staff (id int, email citext, junk int); INSERT INTO staff VALUES (2, 'ANN@x'), (2, 'Boss@x');
                 CREATE FUNCTION is_staff(citext) RETURNS boolean STABLE LANGUAGE sql AS 'SELECT $1 IN (SELECT email FROM staff)';
-                CREATE FUNCTION is_ann(citext) RETURNS boolean IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN $1 = 'ann@X'; END $$""")
+                CREATE FUNCTION is_ann(citext) RETURNS boolean IMMUTABLE LANGUAGE plpgsql
+                    AS $$ BEGIN RETURN $1 = 'ann@X'; END $$""")
     both.run(call("track", "t", {
         "condition": "email IS DISTINCT FROM 'Boss@x'",
         "enrich": {"is_staff": "is_staff($1.email)", "row": "SELECT to_jsonb(s) FROM staff AS s WHERE email = $1.email"},

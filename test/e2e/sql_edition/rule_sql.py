@@ -10,6 +10,7 @@ import pytest
 
 from harness import roles, seeds, sql_edition, tracker
 from harness.sql_edition import SCRIPT, call, take
+from harness.waiting import wait_until
 
 TABLES = """CREATE TABLE t (id int PRIMARY KEY, kind int DEFAULT 1, is_public boolean DEFAULT true, email text DEFAULT 'SECRET');
             CREATE TABLE kinds (id int PRIMARY KEY, name text, secret text DEFAULT 'SECRET'); INSERT INTO kinds VALUES (1, 'bug');
@@ -76,13 +77,15 @@ def test_a_migration_that_breaks_the_rule_fails_no_write_and_leaks_nothing(ann, 
 
 def test_a_restored_rule_follows_the_renames_before_the_dump_and_redacts_without_its_salt(pg, ann):
     ann.execute("ALTER TABLE t RENAME email TO mail; ALTER TABLE tags RENAME tag TO label; ALTER TABLE tags RENAME secret TO tag")
+    ann.execute("ALTER TABLE kinds RENAME name TO title; ALTER TABLE kinds RENAME secret TO name")
     with sql_edition.restore(pg) as copy:
         copy.execute("INSERT INTO tags VALUES (1, 'a'); INSERT INTO kinds VALUES (1, 'bug')")
         copy.execute("INSERT INTO t VALUES (1)")
         assert take(copy) == [{"id": 1, "kind": 1, "is_public": True, "mail": "[redacted]", "tags": ["a"], "name": "bug"}]
         assert "no salt" in health(copy)[1]
         copy.execute("SELECT outbox.set_mask_salt('pepper'); ALTER TABLE t ADD email text DEFAULT 'SECRET'; DELETE FROM tags")
-        assert take(copy) == [data(1) | {"mail": HASH, "tags": []}] and health(copy)[0] == "ok"
+        assert take(copy) == [data(1) | {"mail": HASH, "tags": []}]
+        assert health(copy)[1].endswith("though it read earlier ones of their names: public.kinds.name.")
 
 
 def test_backfill_makes_the_payloads_of_capture(ann):
@@ -128,7 +131,8 @@ def test_a_rule_runs_no_code_of_another_role_and_takes_no_whole_row(pg, ann):
                    {"variant": "SELECT t_id FROM bobs"}, {"lists": {"l": {"table": "bobs", "key": "t_id", "value": "t_id"}}}):
         with pytest.raises(psycopg.errors.InsufficientPrivilege, match="belongs to another role"):
             ann.execute(call("alter_rule", "t", change))
-    for sql, problem in ("to_jsonb($1) - 'email'", "whole row"), ("1)), 2); SELECT (((3", "more than one"):
+    for sql, problem in [("to_jsonb($1) - 'email'", "whole row"), ("SELECT to_jsonb(x) FROM (SELECT ($1).*) AS x", "whole row"),
+                         ("1)), 2); SELECT (((3", "more than one")]:
         with pytest.raises(psycopg.errors.InvalidParameterValue, match=problem):
             ann.execute(call("alter_rule", "t", {"variant": sql}))
 
@@ -141,7 +145,8 @@ def test_a_writer_cannot_read_the_salt_or_suppress_an_event_unnoticed(pg, ann):
             roles.run(pg, "bob", sql)
     roles.run(pg, "bob", f"""INSERT INTO t VALUES (1); SELECT set_config('outbox.off', current_setting('outbox.staged'), true);
                              INSERT INTO tags VALUES (1, 'a'); RESET ALL; {WRITE.format(2)}""")
-    assert take(ann) == [data(1), data(2)] and health(ann)[0] == "ok"
+    roles.run(pg, "bob", f"{WRITE.format(4)}; RESET ALL; TRUNCATE t")
+    assert take(ann) == [data(1), data(2), data(4), {}] and health(ann)[0] == "ok"
     roles.run(pg, "bob", f"SET outbox.staged = '(99,1)'; {WRITE.format(3)}")
     assert take(ann) == [] and health(ann)[0] == "failing" and "outbox.staged" in health(ann)[1]
 
@@ -152,15 +157,65 @@ def test_an_update_activates_the_keys_that_1_6_has_ignored(make_server):
     with pg.connect(user="ann") as ann:
         ann.execute(sql_edition.released_script("1.6"))
         ann.execute(f"""{TABLES.rsplit(';', 1)[0]}; SET outbox.on_unsupported = warn;
-                        {call('track', 't', RULE | {'mask': {'Email': None}})};
+                        {call('track', 't', RULE | {'mask': {'Email': None, 'kind': 'sha256'}})};
                         {call('track', 'kinds', {'condition': 'gone'})}; SELECT outbox.emit('a', '{{"data": 1}}');
                         SELECT outbox.grant_access('dumper', 'backup'), outbox.grant_access('puller', 'pull', 'application')""")
         with pytest.raises(psycopg.errors.UndefinedColumn, match="rule of table public.kinds has a key that was ignored"):
             ann.execute(SCRIPT)
         ann.execute(f"{call('alter_rule', 'kinds', {'condition': None})}; {SCRIPT} {WRITE.format(1)}")
-        assert take(ann) == [1, data(1) | {"email": None}]
+        assert take(ann) == [1, data(1) | {"email": None, "kind": "[redacted]"}]
     pg.run_client("pg_dump", "--schema=outbox", user="dumper")
     assert not pg.value("SELECT has_table_privilege('puller', 'outbox.sql_edition_salt', 'SELECT')")
+
+
+def test_ddl_between_writes_fails_no_commit_and_shows_no_tenant_another_s_list(ann):
+    ann.execute(f"ALTER TABLE t ADD org text DEFAULT 'a', ADD price numeric; {call('alter_rule', 't', {'workspace_id': 'org'})}")
+    ann.execute(WRITE.format(1))
+    ann.execute("UPDATE t SET price = 1.5; ALTER TABLE t ALTER price TYPE numeric(9, 2); UPDATE t SET kind = 2")
+    ann.execute("UPDATE t SET kind = 1; ALTER TABLE t ADD c int; UPDATE t SET org = 'b'; INSERT INTO tags VALUES (1, 'of b')")
+    ann.execute("DELETE FROM tags; ALTER TABLE tags ALTER tag TYPE int USING 0")
+    ann.execute("INSERT INTO t VALUES (2); DROP TABLE t; SELECT outbox.track('kinds')")
+    assert take(ann, "concat_ws(' ', event_type, workspace_id, headers ->> 'outbox-moved-on')") == [
+        "t.created a", "t.updated a", "t.updated a workspace", "t.updated b", "t.updated b", "outbox.uncaptured"]
+
+
+@pytest.mark.parametrize("migration", ["RENAME TO status", "RENAME VALUE 'open' TO 'active'"])
+def test_a_renamed_enum_fails_no_write(pg, ann, migration):
+    ann.execute(f"""CREATE TYPE state AS ENUM ('open'); CREATE TABLE u (id int PRIMARY KEY, state state DEFAULT 'open');
+                    {call('track', 'u', {'condition': "state = 'open'"})}; ALTER TYPE state {migration}""")
+    roles.run(pg, "ann", "INSERT INTO u VALUES (1)")
+    assert take(ann, "event_type") == ["outbox.uncaptured"] and health(ann)[0] == "failing"
+
+
+def test_list_changes_that_no_trigger_sees_are_reported(pg, ann):
+    ann.execute("INSERT INTO t VALUES (1)")
+    ann.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+    roles.run(pg, "ann", "INSERT INTO tags VALUES (1, 'a')")
+    ann.execute("TRUNCATE tags; COMMIT")
+    assert take(ann, "event_type") == ["t.created", "t.updated", "outbox.uncaptured"]
+    ann.execute("CREATE TABLE copy (LIKE tags); ALTER TABLE tags RENAME TO old_tags; ALTER TABLE copy RENAME TO tags")
+    assert health(ann) == ("failing", 'capture disabled: table public.t: table public.tags has replaced that of its list "tags"')
+
+
+def test_untracking_waits_for_the_writer_of_a_list(pg, ann):
+    ann.execute("INSERT INTO t VALUES (1)")
+    with ThreadPoolExecutor() as pool:
+        ann.execute("BEGIN; INSERT INTO tags VALUES (1, 'a')")
+        untracking = pool.submit(roles.run, pg, "ann", "SELECT outbox.untrack('t')")
+        wait_until(lambda: pg.value("SELECT count(*) FROM pg_locks WHERE NOT granted"))
+        ann.execute("COMMIT")
+        untracking.result()
+    assert take(ann)[-1] == data(1)
+
+
+def test_an_immediate_lock_holds_up_only_its_own_key(pg, ann):
+    ann.execute(call("track", "tags", {"entity_id": "t_id", "enrich": {"kinds": "SELECT count(*) FROM kinds"}}))
+    one, other = pg.execute("""SELECT min(i), max(i) FROM generate_series(1, 9000) AS i GROUP BY outbox.slot_of('tags', i::text)
+                                HAVING count(*) > 1""")[0]
+    ann.execute(f"BEGIN; INSERT INTO tags VALUES ({one}), ({one})")
+    roles.run(pg, "bob", f"SET lock_timeout = '5s'; INSERT INTO tags VALUES ({other})")
+    with pytest.raises(psycopg.errors.LockNotAvailable):
+        roles.run(pg, "bob", f"SET lock_timeout = '200ms'; INSERT INTO tags VALUES ({one})")
 
 
 def change_issues(pg, isolation, seed, transactions):

@@ -42,7 +42,7 @@ IF to_regclass('outbox.sql_edition_stage') IS NULL THEN
 
     -- Updating a row locks the entities that hash to it. Advisory locks would run out of shared memory in a bulk write, and
     -- would let a REPEATABLE READ transaction publish a list that has changed since its snapshot.
-    CREATE TABLE outbox.sql_edition_lock (slot int PRIMARY KEY) WITH (fillfactor = 70);
+    CREATE TABLE outbox.sql_edition_lock (slot bigint PRIMARY KEY) WITH (fillfactor = 70);
 END IF;
 
 CREATE OR REPLACE FUNCTION outbox.last_staged() RETURNS tid LANGUAGE sql STABLE
@@ -72,6 +72,20 @@ CREATE OR REPLACE FUNCTION outbox.lock_slots(slots int[]) RETURNS void LANGUAGE 
 BEGIN
     INSERT INTO outbox.sql_edition_lock SELECT DISTINCT unnest(slots) ORDER BY 1 ON CONFLICT (slot) DO UPDATE SET slot = excluded.slot;
 END $$;
+
+-- Immediate locks have no order, so unrelated keys that shared a slot could deadlock. Each key therefore has a row of its own.
+-- Another INSERT of it waits for this transaction, although the row is deleted.
+CREATE OR REPLACE FUNCTION outbox.lock_key_now(entity text, key text) RETURNS void LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+    place tid;
+BEGIN
+    INSERT INTO outbox.sql_edition_lock VALUES (hashtextextended(entity || ' ' || key, 0) | (1::bigint << 63)) RETURNING ctid INTO place;
+    DELETE FROM outbox.sql_edition_lock WHERE ctid = place;
+END $$;
+
+-- It is never null, or AND would go on to the costly check that follows it.
+CREATE OR REPLACE FUNCTION outbox.may_be_off() RETURNS boolean LANGUAGE sql STABLE
+RETURN (current_setting('outbox.off', true) <> '') IS TRUE;
 
 -- Anyone can change the setting outbox.off, but only capture_off() can write the row that it names.
 CREATE OR REPLACE FUNCTION outbox.off_row(OUT s outbox.sql_edition_stage) LANGUAGE plpgsql SET enable_seqscan = off AS $$

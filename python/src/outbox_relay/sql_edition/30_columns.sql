@@ -80,6 +80,10 @@ RETURN (SELECT CASE
           LEFT JOIN pg_attrdef AS d ON adrelid = attrelid AND adnum = attnum
          WHERE attrelid = target AND attnum = c.number) IS NOT FALSE;
 
+-- See 45_marks.sql.
+CREATE OR REPLACE FUNCTION outbox.mark_in(options text[]) RETURNS int LANGUAGE sql STABLE
+RETURN substring(options::text FROM '=0e([0-9]{1,9})')::int;
+
 -- In a REPEATABLE READ transaction, pg_attribute can show the columns from before an ALTER TABLE, while rows have the new
 -- ones. Names and types decide what is hidden and safe, so they come from the catalog cache, which ignores snapshots.
 -- Virtual columns are left out, because a trigger does not get their values.
@@ -94,7 +98,7 @@ BEGIN
         c.name := (pg_identify_object_as_address('pg_class'::regclass, target, number)).object_names[3];
         EXIT WHEN c.name IS NULL;
         CONTINUE WHEN has_column_privilege(target, number::smallint, 'SELECT') IS NULL;     -- dropped
-        SELECT attgenerated = 'v', substring(attoptions::text FROM '=0e([0-9]{1,9})') INTO is_virtual, c.mark
+        SELECT attgenerated = 'v', outbox.mark_in(attoptions) INTO is_virtual, c.mark
           FROM pg_attribute WHERE attrelid = target AND attnum = number;
         CONTINUE WHEN is_virtual;
         EXECUTE format('SELECT pg_typeof(%1$s), pg_typeof(coalesce(%1$s, NULL))', format('(NULL::%s).%I', target, c.name))

@@ -102,6 +102,9 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.refuse_sql(key text, problem text, advice text) RETURNS text LANGUAGE sql
 RETURN outbox.fail('invalid_parameter_value', format('SQL of key "%s" cannot be used: %s', key, problem), advice);
 
+CREATE OR REPLACE FUNCTION outbox.refuse_whole_row(key text) RETURNS text LANGUAGE sql
+RETURN outbox.refuse_sql(key, 'it uses the whole row', 'Use its columns, as in (coalesce($1, $2)).id.');
+
 -- The catalog records no dependency on a built-in function, so this reads the parse tree.
 CREATE OR REPLACE FUNCTION outbox.check_tree(key text, tree text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -129,7 +132,7 @@ BEGIN
         $re$('(?:[^']|'')*'|(%2$s)(%1$s)|([(][$][12] IS NULL[)])|(::|COLLATE |ONLY )?(%1$s(?:[.]%1$s)*)([(]|[.][*]| %1$s)?|[^'"$(:CO]+|.)$re$,
         name, row_prefix), 'g') LOOP
         IF m[1] = '$' OR m[6] = own AND m[7] = '.*' THEN
-            PERFORM outbox.refuse_sql(key, 'it uses the whole row', 'Use its columns, as in (coalesce($1, $2)).id.');
+            PERFORM outbox.refuse_whole_row(key);
         END IF;
         parts := parts || CASE
             WHEN m[1] ^@ chr(39) THEN to_jsonb(quote_literal(replace(substr(left(m[1], -1), 2), chr(39) || chr(39), chr(39))))
@@ -158,7 +161,8 @@ CREATE OR REPLACE FUNCTION outbox.relations_in(used pg_depend[], printed text) R
 RETURN (SELECT coalesce(jsonb_object_agg(name, jsonb_strip_nulls(jsonb_build_object(
                    'name', name, 'identity', outbox.identity_of(relation), 'others', CASE WHEN strpos(printed, '".*') > 0 THEN '[]'::jsonb END,
                    'columns', (SELECT coalesce(jsonb_object_agg(attname, jsonb_build_object(
-                                          'name', attname, 'number', attnum, 'type', outbox.own_type_of(relation, attnum))), '{}')
+                                          'name', attname, 'number', attnum, 'type', outbox.own_type_of(relation, attnum),
+                                          'mark', outbox.mark_in(attoptions))), '{}')
                                  FROM pg_attribute WHERE attrelid = relation AND attnum = ANY (numbers))))), '{}')
           FROM (SELECT refobjid, array_agg(refobjsubid) FROM unnest(used) WHERE refclassid = 'pg_class'::regclass GROUP BY 1)
                    AS r (relation, numbers), outbox.quoted_name_of(relation) AS name
@@ -173,6 +177,9 @@ DECLARE
     relations jsonb := '{}';
     calls boolean;
 BEGIN
+    IF sql ~ '([)]|[$][12])[[:space:]]*[.][[:space:]]*[*]' THEN     -- PostgreSQL would print it as a list of all columns
+        PERFORM outbox.refuse_whole_row(key);
+    END IF;
     -- The line break ends a comment. The last words show that the text has not left its parentheses.
     SELECT * INTO trial FROM outbox.try_sql(target, key, format(
         CASE WHEN is_condition THEN 'num_nulls(EXISTS (SELECT FROM %2$s WHERE (%1$s)), %3$L)' ELSE 'num_nulls(pg_typeof((%1$s)), %3$L)' END,
@@ -234,21 +241,25 @@ CREATE OR REPLACE FUNCTION outbox.column_name(relation regclass, number int) RET
 RETURN CASE WHEN has_column_privilege(relation, number::smallint, 'SELECT') IS NOT NULL
             THEN (pg_identify_object_as_address('pg_class'::regclass, relation, number)).object_names[3] END;
 
--- As in the extension, a table that has taken the name replaces the recorded one. Its columns are known only by their names.
--- A dropped column keeps its number, so that no later column of its name takes its place.
-CREATE OR REPLACE FUNCTION outbox.followed_relation(was jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
+-- As in the extension, a table that has taken the name replaces the recorded one, and its columns are known by their names.
+-- In a restored database, they are known by their marks, if they have any. A dropped column keeps its number, so that no later
+-- column of its name takes its place.
+CREATE OR REPLACE FUNCTION outbox.followed_relation(was jsonb, is_copy boolean) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     relation CONSTANT regclass := coalesce(to_regclass(was ->> 'name'), outbox.table_with(was ->> 'identity'));
     identity CONSTANT text := outbox.identity_of(relation);
+    has_marks CONSTANT boolean := is_copy AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = relation AND outbox.mark_in(attoptions) > 0);
     columns jsonb;
 BEGIN
     IF relation IS NULL THEN
         RETURN was;
     END IF;
-    SELECT coalesce(jsonb_object_agg(key, value || jsonb_build_object('number', number, 'name', outbox.column_name(relation, number))), '{}')
-      INTO columns FROM jsonb_each(was -> 'columns'), coalesce(
-               CASE WHEN identity = was ->> 'identity' THEN (value ->> 'number')::int END,
-               (SELECT attnum FROM pg_attribute WHERE attrelid = relation AND attname = (value ->> 'name')::name)) AS number;
+    SELECT coalesce(jsonb_object_agg(key, value || jsonb_build_object('number', attnum, 'name', outbox.column_name(relation, attnum),
+                                                                      'mark', outbox.mark_in(attoptions))), '{}')
+      INTO columns FROM jsonb_each(was -> 'columns') LEFT JOIN pg_attribute ON attrelid = relation AND CASE
+               WHEN identity = was ->> 'identity' THEN attnum = (value ->> 'number')::int
+               WHEN has_marks AND value ->> 'mark' IS NOT NULL THEN outbox.mark_in(attoptions) = (value ->> 'mark')::int AND NOT attisdropped
+               ELSE attname = (value ->> 'name')::name END;
     RETURN jsonb_set(was, '{others}', to_jsonb(ARRAY(
                SELECT name FROM pg_attribute, outbox.column_name(relation, attnum) AS name
                 WHERE attrelid = relation AND attnum > 0 AND NOT columns ? name
@@ -257,14 +268,14 @@ BEGIN
 END $$;
 
 -- A part keeps the name of a dropped column under "lost".
-CREATE OR REPLACE FUNCTION outbox.followed_expression(was jsonb, current_names jsonb) RETURNS jsonb LANGUAGE sql
+CREATE OR REPLACE FUNCTION outbox.followed_expression(was jsonb, current_names jsonb, is_copy boolean) RETURNS jsonb LANGUAGE sql
 RETURN was || jsonb_build_object(
     'parts', (SELECT jsonb_agg(CASE WHEN part ->> 'column' IS NULL THEN part
                                     WHEN jsonb_exists(current_names, part ->> 'column')
                                     THEN part || jsonb_build_object('column', current_names -> (part ->> 'column'))
                                     ELSE part || jsonb_build_object('column', NULL, 'lost', part -> 'column') END ORDER BY place)
                 FROM jsonb_array_elements(was -> 'parts') WITH ORDINALITY AS p (part, place)),
-    'relations', (SELECT coalesce(jsonb_object_agg(key, outbox.followed_relation(value)), '{}') FROM jsonb_each(was -> 'relations')));
+    'relations', (SELECT coalesce(jsonb_object_agg(key, outbox.followed_relation(value, is_copy)), '{}') FROM jsonb_each(was -> 'relations')));
 
 -- Each column that these expressions use: its relation, its recorded name and type, and its number, which is null if it is gone.
 CREATE OR REPLACE FUNCTION outbox.used_columns(expressions jsonb, target regclass, columns outbox.table_column[])
@@ -277,12 +288,15 @@ CREATE OR REPLACE FUNCTION outbox.used_columns(expressions jsonb, target regclas
       FROM jsonb_path_query(expressions, '$.*.relations.*') AS r, jsonb_each(r -> 'columns')
 $$;
 
--- What a generated function assumes about the other tables that it reads. The names come from the catalog cache, as in columns_of().
+-- What a rule's SQL assumes about the tables that it reads. The names come from the catalog cache, as in columns_of().
 CREATE OR REPLACE FUNCTION outbox.traits_of_reads(relations regclass[]) RETURNS text LANGUAGE sql
 RETURN (SELECT outbox.digest(string_agg(concat(
                    outbox.identity_of(relation), outbox.name_of(relation),
                    (SELECT (relowner, relacl, relrowsecurity, relforcerowsecurity) FROM pg_class WHERE oid = relation),
-                   ARRAY(SELECT ((pg_identify_object_as_address('pg_class'::regclass, relation, attnum)).object_names[3], atttypid)
+                   ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = relation ORDER BY 1),
+                   ARRAY(SELECT concat((pg_identify_object_as_address('pg_class'::regclass, relation, attnum)).object_names[3],
+                                       ' ', atttypid, format_type(atttypid, NULL), attoptions,
+                                       ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = atttypid ORDER BY oid))
                            FROM pg_attribute WHERE attrelid = relation AND attnum > 0 ORDER BY attnum)), ',' ORDER BY relation))
           FROM unnest(relations) AS relation);
 

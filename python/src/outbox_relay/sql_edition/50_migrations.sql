@@ -212,6 +212,6 @@ BEGIN
     IF cardinality(outbox.names_in(tracking.rule -> 'ordering_key')) < cardinality(outbox.names_in(was.rule -> 'ordering_key')) THEN
         tracking.warning := concat_ws(' ', tracking.warning, 'A column of "ordering_key" is gone.');
     END IF;
-    RETURN outbox.with_followed_dependencies(outbox.with_table_facts(tracking, target), target, current_names);
+    RETURN outbox.with_followed_dependencies(outbox.with_table_facts(tracking, target), target, current_names, is_copy);
 END $$;
 

@@ -21,7 +21,8 @@ $$;
 CREATE OR REPLACE FUNCTION outbox.shape_of(t outbox.tracking) RETURNS jsonb LANGUAGE sql STABLE
 RETURN (SELECT jsonb_strip_nulls(jsonb_build_object(
             'target', split_part(t.table_identity, '/', 2), 'table', t.table_names[cardinality(t.table_names)],
-            'columns', hashtextextended(ARRAY(SELECT (name, base_type) FROM unnest(t.columns))::text, 0),
+            'columns', hashtextextended(concat(ARRAY(SELECT (name, base_type) FROM unnest(t.columns)),
+                                               jsonb_path_query_array(t.lists, '$.*.columns[*].base_type')), 0),
             'entity', t.rule -> 'entity', 'prefix', t.rule -> 'prefix',
             'verbs', t.rule -> 'verbs', 'schema_version', t.rule -> 'schema_version', 'tenants', outbox.tenants_of(t.rule),
             'reader', CASE WHEN outbox.has_reader(t) THEN outbox.sibling_of(t.function_name, 'read') END,

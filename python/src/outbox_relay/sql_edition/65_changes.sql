@@ -33,6 +33,11 @@ BEGIN
     EXECUTE 'SELECT outbox.' || (shape ->> 'reader') || '($1, $2, $3, $4, $5, $6) AS reading' INTO answer
       USING question, (shape ->> 'target')::oid::regclass, key, new_inputs, old_inputs, edits;
     RETURN answer.reading;
+EXCEPTION WHEN data_exception THEN
+    IF shape -> 'columns' = outbox.shape_of(outbox.tracking_of((shape ->> 'target')::oid)) -> 'columns' THEN
+        RAISE;
+    END IF;
+    RETURN ROW('a column got another type after the write', NULL, NULL, NULL, NULL)::outbox.reading;
 END $$;
 
 -- The tenants that differ: workspace, project, both or null.
@@ -86,6 +91,7 @@ DECLARE
     shown CONSTANT outbox.row_version := coalesce(c.after, c.before);
     moved CONSTANT text := outbox.other_tenants(c.before, c.latest);
     moved_on text;
+    current outbox.row_version;
     arrival outbox.reading := answers;
     former outbox.reading := answers;
 BEGIN
@@ -94,8 +100,10 @@ BEGIN
         arrival.lists := answers.lists;
         former := outbox.ask(c.shape, 'answers', shown.key, NULL, (c.before).inputs);
     END IF;
-    IF c.shape ?& '{locks, has_key}' THEN     -- the statement may have moved the row again
-        moved_on := outbox.other_tenants(shown, (outbox.ask(c.shape, 'row', shown.key)).version);
+    IF c.shape ? 'locks' AND c.shape ?| '{has_key, is_superseded}' THEN     -- the row may have moved again before the answers
+        current := (outbox.ask(c.shape, 'row', shown.key)).version;
+        moved_on := CASE WHEN current.state IS NOT NULL THEN outbox.other_tenants(shown, current)
+                         WHEN c.shape ? 'is_superseded' THEN c.shape ->> 'tenants' ELSE moved END;
     END IF;
     RETURN jsonb_strip_nulls(jsonb_build_object(
         'outbox-moved', moved, 'outbox-moved-on', moved_on,
@@ -141,7 +149,7 @@ BEGIN
         previous_lists := CASE WHEN c.edits <> '{}' AND (c.before).state IS NOT NULL
                                THEN (outbox.ask(c.shape, 'previous', shown.key, edits => c.edits)).lists END;
     END IF;
-    IF c.shape ? 'tenants' AND (outbox.other_tenants(c.before, c.latest) IS NOT NULL OR NOT c.shape ? 'coalesces') THEN
+    IF c.shape ? 'tenants' AND (outbox.other_tenants(c.before, c.latest) IS NOT NULL OR c.shape ?| '{has_key, is_superseded}') THEN
         c.headers := nullif(coalesce(c.headers, '{}') || outbox.tenant_headers(c, operation, answers, previous_lists), '{}');
     END IF;
     event_type := outbox.event_type_of(c.shape, answers.variant, operation);
@@ -158,15 +166,16 @@ BEGIN
     RETURN 1;
 END $$;
 
--- For a change that does not wait for the commit. No other transaction can see a new row with a key of its own, so it needs no lock.
+-- For a change that does not wait for the commit, and for a snapshot. No other transaction can see a new row with a key of its
+-- own, so it needs no lock.
 CREATE OR REPLACE FUNCTION outbox.lock_and_write(c outbox.change) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
     shown CONSTANT outbox.row_version := coalesce(c.after, c.before);
 BEGIN
-    IF c.shape ? 'locks' AND ((c.before).state IS NOT NULL OR c.headers ? 'outbox-backfill' OR shown.ordering_key IS NOT NULL
-                              OR NOT c.shape ? 'has_key') THEN
-        PERFORM outbox.lock_slots(ARRAY[outbox.slot_of(c.shape ->> 'entity', coalesce(
-            CASE WHEN NOT c.shape ? 'coalesces' THEN shown.ordering_key END, shown.entity_id, ''))]);
+    IF c.shape ?& '{locks, coalesces}' THEN
+        PERFORM outbox.lock_slots(ARRAY[outbox.slot_of(c.shape ->> 'entity', shown.entity_id)]);
+    ELSIF c.shape ? 'locks' AND ((c.before).state IS NOT NULL OR shown.ordering_key IS NOT NULL OR NOT c.shape ? 'has_key') THEN
+        PERFORM outbox.lock_key_now(c.shape ->> 'entity', coalesce(shown.ordering_key, shown.entity_id, ''));
     END IF;
     RETURN outbox.write_change(c);
 END $$;

@@ -45,25 +45,31 @@ BEGIN
             IF place IS NULL THEN afters := afters || s.after; ELSE befores := outbox.without_place(befores, place); END IF;
         END IF;
     END LOOP;
-    IF greatest(cardinality(befores), cardinality(afters)) > 1 THEN
+    -- Only in a partitioned table can two rows have one ID. In another, DDL has changed the row between two of its versions.
+    IF greatest(cardinality(befores), cardinality(afters)) > 1 AND pg_partition_root((s.shape ->> 'target')::oid) IS NOT NULL THEN
         RAISE cardinality_violation USING MESSAGE = format('several changed rows of table %s have the same entity_id', s.shape ->> 'table'),
             DETAIL = 'A coalescing rule cannot merge them into one event.',
-            HINT = 'Make the columns of "entity_id" unique. This also happens if capture is bypassed between two changes of one row.';
+            HINT = 'Make the columns of "entity_id" unique. This also happens if a row changes unseen between two of its changes.';
     END IF;
     c.shape := s.shape;
     c.edits := edits;
-    c.before := befores[1];
-    c.after := afters[1];
+    c.before := CASE WHEN cardinality(befores) >= cardinality(afters) THEN befores[1] END;
+    c.after := CASE WHEN cardinality(afters) >= cardinality(befores) THEN afters[cardinality(afters)] END;
     c.latest := coalesce(c.after, c.latest);
     c.initiator[1] := CASE WHEN named[2] = s.initiator_type THEN named[1] END;
     RETURN c;
 END $$;
 
-CREATE OR REPLACE FUNCTION outbox.write_entity(changes outbox.sql_edition_stage[], key text[]) RETURNS int LANGUAGE plpgsql AS $$
+-- The changes are superseded if the entity has further ones, which DDL has given another shape.
+CREATE OR REPLACE FUNCTION outbox.write_entity(changes outbox.sql_edition_stage[], key text[], is_superseded boolean) RETURNS int
+    LANGUAGE plpgsql AS $$
 DECLARE
     c outbox.change := outbox.net_change(changes);
     unchanged outbox.reading;
 BEGIN
+    IF is_superseded THEN
+        c.shape := c.shape || '{"is_superseded": true}';
+    END IF;
     IF cardinality(c.edits) > 1 THEN
         c.edits := ARRAY(SELECT (list, item, sum(sign))::outbox.list_edit FROM unnest(c.edits) GROUP BY list, item HAVING sum(sign) <> 0);
     END IF;
@@ -95,8 +101,13 @@ BEGIN
     RETURN 0;
 END $$;
 
--- The places of the staged rows, newest first, and the slots to lock. If the chain lacks the row "first", something has changed
--- the setting, such as RESET ALL, and only a scan finds all rows.
+-- No writer can change the statistics. They also count rows that were rolled back.
+CREATE OR REPLACE FUNCTION outbox.most_staged() RETURNS bigint LANGUAGE sql
+RETURN pg_stat_get_xact_tuples_inserted('outbox.sql_edition_stage'::regclass)
+     - pg_stat_get_xact_tuples_deleted('outbox.sql_edition_stage'::regclass);
+
+-- The places of the staged rows, newest first, and the slots to lock. Only a scan finds them all if something has changed the
+-- setting, such as RESET ALL. At the commit, the chain then lacks its first row. An earlier flush does not know that row.
 CREATE OR REPLACE FUNCTION outbox.staged_rows(first_row tid, OUT places tid[], OUT slots int[]) LANGUAGE plpgsql AS $$
 BEGIN
     WITH RECURSIVE chain (place, previous, slot) AS (
@@ -106,9 +117,10 @@ BEGIN
             SELECT ctid, previous, CASE WHEN shape ? 'locks' THEN outbox.slot_of(shape ->> 'entity', entity_id) END
               FROM outbox.sql_edition_stage WHERE ctid = chain.previous AND transaction_id = pg_current_xact_id() OFFSET 0) AS s)
     SELECT array_agg(place), array_agg(slot) FILTER (WHERE slot IS NOT NULL) INTO places, slots FROM chain WHERE place IS NOT NULL;
-    IF first_row IS NULL OR first_row = ANY (places) THEN
+    IF first_row = ANY (places) THEN
         RETURN;
-    ELSIF EXISTS (SELECT FROM outbox.sql_edition_stage WHERE ctid = first_row) THEN
+    ELSIF first_row IS NULL AND outbox.most_staged() > coalesce(cardinality(places), 0)
+          OR EXISTS (SELECT FROM outbox.sql_edition_stage WHERE ctid = first_row) THEN
         SELECT array_agg(ctid ORDER BY cmin::text::bigint DESC),
                array_agg(outbox.slot_of(shape ->> 'entity', entity_id)) FILTER (WHERE shape ? 'locks' AND entity_id IS NOT NULL)
           INTO places, slots FROM outbox.sql_edition_stage WHERE transaction_id = pg_current_xact_id();
@@ -131,6 +143,7 @@ BEGIN
         WITH taken AS (DELETE FROM outbox.sql_edition_stage AS s USING unnest(staged.places) WITH ORDINALITY AS p (place, age)
                         WHERE s.ctid = place RETURNING s, kind, entity_id, event, shape, reason, operation, key, age)
         SELECT min(kind) AS kind, event, shape, reason, max(key) AS key,
+               max(age) > min(max(age)) OVER (PARTITION BY entity_id, shape ->> 'target') AS is_superseded,
                array_agg(s ORDER BY age DESC) FILTER (WHERE entity_id IS NOT NULL) AS changes,
                ARRAY[count(*) FILTER (WHERE operation = 'INSERT'), count(*) FILTER (WHERE operation = 'UPDATE'),
                      count(*) FILTER (WHERE operation = 'DELETE'), count(*) FILTER (WHERE operation = 'TRUNCATE')] AS counts
@@ -141,10 +154,47 @@ BEGIN
         events := events + CASE g.kind WHEN 'off' THEN 0
                                        WHEN 'event' THEN outbox.renumber(g.event)
                                        WHEN 'skipped' THEN outbox.write_uncaptured(g.shape, g.reason, g.counts)
-                                       ELSE outbox.write_entity(g.changes, g.key) END;
+                                       ELSE outbox.write_entity(g.changes, g.key, g.is_superseded) END;
     END LOOP;
     ignored := CASE WHEN off IS NOT NULL AND NOT is_commit THEN outbox.turn_off(off[1]) END;
     RETURN events;
+END $$;
+
+-- Most transactions change one entity, and for those, the queries of write_staged() would cost more than the event.
+-- Returns false, and changes nothing, for any other transaction.
+CREATE OR REPLACE FUNCTION outbox.write_only_entity(first_row tid) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    s outbox.sql_edition_stage;
+    changes outbox.sql_edition_stage[];
+    places tid[] := ARRAY[outbox.last_staged()];
+    key text[];
+    ignored text;
+BEGIN
+    LOOP
+        SELECT * INTO s FROM outbox.sql_edition_stage WHERE ctid = places[1] AND transaction_id = pg_current_xact_id();
+        IF s.first IS NULL THEN
+            IF s.entity_id IS NULL OR s.entity_id <> (changes[1]).entity_id OR s.shape <> (changes[1]).shape THEN
+                RETURN false;
+            END IF;
+            changes := array_prepend(s, changes);
+            key := coalesce(key, s.key);
+        END IF;
+        EXIT WHEN s.previous IS NULL OR cardinality(places) = 20;
+        places := array_prepend(s.previous, places);
+    END LOOP;
+    IF places[1] <> first_row OR s.entity_id IS NULL THEN
+        RETURN false;
+    END IF;
+    DELETE FROM outbox.sql_edition_stage WHERE ctid = ANY (places);
+    ignored := concat(set_config('outbox.staged', '', true),
+                      CASE WHEN s.shape ? 'locks' THEN outbox.lock_slots(ARRAY[outbox.slot_of(s.shape ->> 'entity', s.entity_id)]) END);
+    RETURN outbox.write_entity(changes, key, is_superseded => false) >= 0;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.write_at_commit(first_row tid) RETURNS bigint
+    LANGUAGE plpgsql SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+    RETURN CASE WHEN NOT outbox.write_only_entity(first_row) THEN outbox.write_staged(first_row, is_commit => true) END;
 END $$;
 
 -- It is a trigger of the stage, because a pending one on a user's table would block ALTER TABLE.
@@ -164,7 +214,7 @@ BEGIN
         SET CONSTRAINTS outbox.flush_at_commit DEFERRED;
         step.kind := 'wait';
     ELSIF NEW.kind = 'flush' THEN
-        ignored := outbox.write_staged(NEW.first, is_commit => true);
+        ignored := outbox.write_at_commit(NEW.first);
         RETURN NULL;
     END IF;
     ignored := outbox.stage(step);
@@ -179,7 +229,8 @@ END IF;
 
 CREATE OR REPLACE FUNCTION outbox.flush() RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN CASE WHEN outbox.last_staged() IS NULL THEN 0 ELSE outbox.write_staged(NULL, is_commit => false) END;
+    RETURN CASE WHEN outbox.last_staged() IS NULL AND (outbox.most_staged() <= 0 OR pg_current_xact_id_if_assigned() IS NULL) THEN 0
+                ELSE outbox.write_staged(NULL, is_commit => false) END;
 END $$;
 COMMENT ON FUNCTION outbox.flush IS 'Writes the events that wait for this transaction''s commit, and returns their number.';
 

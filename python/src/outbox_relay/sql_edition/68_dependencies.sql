@@ -102,7 +102,7 @@ CREATE OR REPLACE FUNCTION outbox.with_reads(t outbox.tracking, target regclass)
 DECLARE
     named CONSTANT oid[] := array_remove(outbox.relations_of(t), NULL);
 BEGIN
-    IF outbox.has_reader(t) THEN
+    IF t.expressions IS NOT NULL OR t.lists IS NOT NULL THEN
         t.reads := ARRAY(SELECT object FROM outbox.reached_objects(array_fill('pg_class'::regclass, ARRAY[cardinality(named)]), named)
                           WHERE class = 'pg_class'::regclass UNION SELECT target ORDER BY 1);
         t.traits_of_reads := outbox.traits_of_reads(t.reads);
@@ -111,7 +111,8 @@ BEGIN
 END $$;
 
 -- The rule's own text changes too, so that it can be set again.
-CREATE OR REPLACE FUNCTION outbox.with_followed_sql(t outbox.tracking, current_names jsonb) RETURNS outbox.tracking LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.with_followed_sql(t outbox.tracking, current_names jsonb, is_copy boolean) RETURNS outbox.tracking
+    LANGUAGE plpgsql AS $$
 DECLARE
     path text[];
     was jsonb;
@@ -119,7 +120,7 @@ DECLARE
 BEGIN
     FOR path IN SELECT s.path FROM outbox.sql_of(t.rule) AS s WHERE t.expressions ? array_to_string(s.path, '.') LOOP
         was := t.expressions -> array_to_string(path, '.');
-        expression := outbox.followed_expression(was, current_names);
+        expression := outbox.followed_expression(was, current_names, is_copy);
         t.expressions := jsonb_set(t.expressions, ARRAY[array_to_string(path, '.')], expression);
         CONTINUE WHEN jsonb_path_match(expression, '$.parts.column == null || $.relations.*.columns.*.name == null');
         IF outbox.expression_sql(expression) <> outbox.expression_sql(was) THEN
@@ -133,7 +134,7 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.added_members(rule jsonb) RETURNS text[] LANGUAGE sql IMMUTABLE
 RETURN ARRAY(SELECT jsonb_object_keys(nullif(rule -> key, 'null')) FROM unnest('{enrich, lists}'::text[]) AS key);
 
-CREATE OR REPLACE FUNCTION outbox.with_followed_dependencies(t outbox.tracking, target regclass, current_names jsonb)
+CREATE OR REPLACE FUNCTION outbox.with_followed_dependencies(t outbox.tracking, target regclass, current_names jsonb, is_copy boolean)
     RETURNS outbox.tracking LANGUAGE plpgsql AS $$
 DECLARE
     former_reads CONSTANT regclass[] := t.reads;
@@ -150,7 +151,7 @@ BEGIN
         t.rule := outbox.hiding(t.rule, namesakes);
         t.warning := outbox.warning_of(t, 'These columns have the names of lists or of fields of "enrich", and are left out', namesakes);
     END IF;
-    t := outbox.with_followed_sql(t, current_names);
+    t := outbox.with_followed_sql(t, current_names, is_copy);
     namesakes := ARRAY(SELECT format('%s.%I', relation, recorded_name) FROM outbox.used_columns(t.expressions, target, t.columns)
                          JOIN pg_attribute ON attrelid = relation AND attname = recorded_name::name AND attnum <> number ORDER BY 1);
     IF (strpos(t.warning, array_to_string(namesakes, ', ')) > 0) IS NOT TRUE THEN

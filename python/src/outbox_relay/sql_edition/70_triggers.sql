@@ -140,7 +140,7 @@ BEGIN
         statements := outbox.current_statements(%1$L, %2$L, '{INSERT, UPDATE, DELETE}'%8$s);
         PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
         RETURN NULL;
-    ELSIF current_setting('outbox.off', true) <> '' AND outbox.skips(%9$L, TG_OP) THEN
+    ELSIF outbox.may_be_off() AND outbox.skips(%9$L, TG_OP) THEN
         RETURN NULL;%5$s
     END IF;%6$s
     RETURN NULL;
@@ -286,7 +286,7 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.capture_dynamically(changed regclass, function regprocedure, statements jsonb,
                                                       old_row anyelement, new_row anyelement) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF current_setting('outbox.off', true) <> '' AND outbox.skips(statements -> 'shape', statements ->> 'operation') THEN
+    IF outbox.may_be_off() AND outbox.skips(statements -> 'shape', statements ->> 'operation') THEN
         NULL;
     ELSIF statements ? 'call' THEN
         EXECUTE statements ->> 'call' USING old_row, new_row;
@@ -322,7 +322,7 @@ DECLARE
 BEGIN
     IF rule IS NULL THEN
         PERFORM outbox.report_lost_rule(target);
-    ELSIF current_setting('outbox.off', true) <> '' AND outbox.skips(outbox.shape_of(t), 'TRUNCATE') THEN
+    ELSIF outbox.may_be_off() AND outbox.skips(outbox.shape_of(t), 'TRUNCATE') THEN
         RETURN;
     END IF;
     PERFORM outbox.flush();     -- later changes must not merge with those of the rows that are gone

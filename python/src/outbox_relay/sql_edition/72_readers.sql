@@ -81,6 +81,7 @@ END$$, target::oid, format('outbox.%I()', t.function_name), outbox.reads_sql(t),
       FROM jsonb_each_text(CASE WHEN t.fault IS NULL THEN outbox.reader_queries(t) END)));
 
 -- What a change of a list's table does. A TRUNCATE removes every item, and the last writer of a row is not its initiator.
+-- It also removes the items that a transaction's older snapshot lacks, which only an outbox.uncaptured event can report.
 CREATE OR REPLACE FUNCTION outbox.list_statement(operation text, old_row text, new_row text, name text, list outbox.tracking,
                                                  t outbox.tracking) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
@@ -91,13 +92,15 @@ BEGIN
         RETURN skips || '::text';
     ELSIF operation = 'TRUNCATE' THEN
         list.rule := list.rule || '{"initiator_id": null}';
-        items := format('(SELECT max(%s) FROM %s)', outbox.items_sql(old_row, NULL, name, list, t),
-                        outbox.table_sql(outbox.table_with(list.table_identity)));
+        items := format($sql$(SELECT max(%s) FROM %s) || CASE WHEN current_setting('transaction_isolation') <> 'read committed'
+                             THEN outbox.skips(%L, 'UPDATE', 'TRUNCATE of a list in an older snapshot')::text END$sql$,
+                        outbox.items_sql(old_row, NULL, name, list, t), outbox.table_sql(outbox.table_with(list.table_identity)),
+                        outbox.shape_of(t));
     ELSE
         items := outbox.items_sql(CASE WHEN operation <> 'INSERT' THEN old_row END, CASE WHEN operation <> 'DELETE' THEN new_row END,
                                   name, list, t);
     END IF;
-    RETURN format($sql$(CASE WHEN current_setting('outbox.off', true) <> '' AND %s THEN NULL ELSE %s END)$sql$, skips, items);
+    RETURN format($sql$(CASE WHEN outbox.may_be_off() AND %s THEN NULL ELSE %s END)$sql$, skips, items);
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.capture_list_dynamically(function text, statements jsonb, operation text, old_row anyelement,

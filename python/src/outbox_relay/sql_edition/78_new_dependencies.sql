@@ -71,7 +71,8 @@ BEGIN
                                                WHERE name = ANY (names) AND NOT list.rule -> 'mask' ? name), 'columns')));
     list.expressions := outbox.recorded_sql(items, list.rule);
     PERFORM outbox.check_list(list_name, list, t);
-    RETURN outbox.with_table_facts(list, items);
+    PERFORM outbox.refuse_obstacle(target, outbox.obstacle_of(list, items));
+    RETURN outbox.with_reads(outbox.with_table_facts(list, items), items);
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.with_new_dependencies(t outbox.tracking, target regclass, was outbox.tracking) RETURNS outbox.tracking

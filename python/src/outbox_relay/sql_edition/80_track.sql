@@ -217,17 +217,19 @@ BEGIN
     RETURN t;
 END $$;
 
--- Marks the columns of the table and of its lists' tables, and returns the tracking with those marks.
-CREATE OR REPLACE FUNCTION outbox.with_marks(t outbox.tracking, target regclass) RETURNS outbox.tracking LANGUAGE plpgsql AS $$
-DECLARE
-    l record;
+CREATE OR REPLACE FUNCTION outbox.lock_out_writers(target regclass, t outbox.tracking) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM outbox.try_to_alter(target, outbox.missing_marks(target, outbox.columns_of(target)));
+    EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+                   array_to_string(target || ARRAY(SELECT DISTINCT items FROM outbox.list_triggers(t) ORDER BY 1), ', '));
+END $$;
+
+-- Marks the columns of the table and of those that its rule reads, and returns the tracking with those marks.
+CREATE OR REPLACE FUNCTION outbox.with_marks(t outbox.tracking, target regclass) RETURNS outbox.tracking LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM outbox.try_to_alter(oid, outbox.missing_marks(oid, outbox.columns_of(oid)))
+       FROM pg_class WHERE oid = ANY (outbox.relations_of(t) || target::oid) AND relkind IN ('r', 'p') AND NOT outbox.is_built_in(oid);
     t.columns := outbox.columns_of(target);
-    FOR l IN SELECT * FROM outbox.lists_of(t) LOOP
-        t.lists := jsonb_set(t.lists, ARRAY[l.name], to_jsonb(outbox.with_marks(l.list, outbox.table_of_list(l.name, l.list))));
-    END LOOP;
-    RETURN t;
+    RETURN CASE WHEN t.reads IS NULL THEN t ELSE outbox.with_new_dependencies(t, target, t) END;
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.install_rule(target regclass, t outbox.tracking, enables boolean) RETURNS void LANGUAGE plpgsql AS $$
@@ -252,7 +254,7 @@ BEGIN
         RAISE invalid_parameter_value USING MESSAGE = 'a rule must be a JSON object',
             HINT = 'An example is {"exclude": ["secret"]}.';
     END IF;
-    PERFORM outbox.check_target(target), outbox.check_privileges(target), outbox.refuse_other_triggers(target);
+    PERFORM outbox.check_target(target), outbox.check_privileges(target), outbox.refuse_other_triggers(target), outbox.flush();
     IF outbox.function_of(target) IS NULL THEN
         former_rule := outbox.former_rule(target);
     END IF;
@@ -265,9 +267,8 @@ BEGIN
     END IF;
 
     -- The lock keeps out writers, which could store the old rule again. Until it is held, the table or its rule can change.
-    EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
-                   array_to_string(target || ARRAY(SELECT DISTINCT items FROM outbox.list_triggers(t) ORDER BY 1), ', '));
-    PERFORM outbox.check_privileges(target), outbox.flush();
+    PERFORM outbox.lock_out_writers(target, t);
+    PERFORM outbox.check_privileges(target);
     t := outbox.tracking_with(target, given, merges, former_rule);
     PERFORM outbox.advise(target, t, (outbox.tracking_of(target)).rule, given);
     PERFORM outbox.install_rule(target, outbox.with_marks(t, target), enables => NOT merges);
@@ -306,10 +307,11 @@ BEGIN
     IF target IS NULL OR if_exists IS NULL THEN
         RAISE null_value_not_allowed USING MESSAGE = 'arguments must not be null', HINT = 'Pass a table.';
     END IF;
-    PERFORM outbox.check_target(target);
+    PERFORM outbox.check_target(target), outbox.flush();
     IF outbox.has_own_function(target) THEN
-        EXECUTE format('LOCK TABLE %s', target);      -- writers lock the table first, so this must too
-        PERFORM outbox.flush(), outbox.drop_functions(outbox.function_of(target));
+        -- Writers lock the table first, so this must too. Those that it waits for may still have to read it at their commit.
+        PERFORM outbox.lock_out_writers(target, outbox.stored_tracking(outbox.function_of(target)));
+        PERFORM outbox.drop_functions(outbox.function_of(target));
     ELSIF EXISTS (SELECT FROM outbox.capture_triggers() WHERE tgrelid = target) THEN
         EXECUTE format('DROP TRIGGER IF EXISTS "!outbox_capture" ON %1$s;
                         DROP TRIGGER IF EXISTS "!outbox_capture_truncate" ON %1$s', target);

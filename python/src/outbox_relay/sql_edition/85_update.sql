@@ -29,20 +29,19 @@ DECLARE
     tracked record;
     setting CONSTANT text := coalesce(current_setting('outbox.on_unsupported', true), '');
 BEGIN
-    PERFORM set_config('outbox.on_unsupported', 'warn', true);
-    FOR tracked IN SELECT target, keys FROM outbox.row_triggers(), outbox.stored_tracking(function) AS t, LATERAL (
-                       SELECT jsonb_object_agg(key, t.rule -> key) FROM unnest('{condition, mask, variant, enrich, coalesce, lists}'::text[]) AS key
-                        WHERE t.rule -> key <> 'null') AS k (keys)
-                    WHERE keys IS NOT NULL LOOP
+    PERFORM set_config('outbox.on_unsupported', 'warn', true), outbox.set_mask_salt('until the rules are set');
+    FOR tracked IN SELECT target, jsonb_object_agg(key, value) AS keys
+                     FROM outbox.row_triggers(), outbox.stored_tracking(function) AS t, jsonb_each(t.rule)
+                    WHERE key IN ('condition', 'mask', 'variant', 'enrich', 'coalesce', 'lists') AND value <> 'null' GROUP BY target LOOP
         -- In a whole rule, JSON null is a way to mask. Among changes, it would remove the mask.
         PERFORM outbox.set_rule(tracked.target, tracked.keys || jsonb_build_object('mask', (
             SELECT jsonb_object_agg(key, coalesce(value, 'null')) FROM jsonb_each_text(tracked.keys -> 'mask'))), merges => true);
     END LOOP;
     PERFORM set_config('outbox.on_unsupported', setting, true);
+    DELETE FROM outbox.sql_edition_salt;
 EXCEPTION WHEN OTHERS THEN
     RAISE USING ERRCODE = SQLSTATE, MESSAGE = format('rule of table %s has a key that was ignored, and is not valid', tracked.target),
-        DETAIL = SQLERRM, HINT = format('Remove the keys %s with outbox.alter_rule(), run the script, and set them again.',
-                                        ARRAY(SELECT jsonb_object_keys(tracked.keys)));
+        DETAIL = SQLERRM, HINT = 'Correct the key with outbox.alter_rule() under outbox.on_unsupported = warn, and run the script again.';
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.rewrite_functions() RETURNS void
@@ -75,7 +74,7 @@ CREATE OR REPLACE FUNCTION outbox.has_other_columns(target regclass, t outbox.tr
 RETURN (SELECT ARRAY(SELECT (CASE WHEN is_original THEN number END, name, CASE WHEN outbox.is_built_in(type) THEN type END, mark)::text
                        FROM unnest(t.columns))
             <> ARRAY(SELECT (CASE WHEN is_original THEN attnum END, attname, CASE WHEN outbox.is_built_in(atttypid) THEN atttypid END,
-                             substring(attoptions::text FROM '=0e([0-9]{1,9})'))::text
+                             outbox.mark_in(attoptions))::text
                        FROM pg_attribute WHERE attrelid = target AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v'
                       ORDER BY attnum)
             OR (t.traits_of_reads <> outbox.traits_of_reads(t.reads)) IS TRUE

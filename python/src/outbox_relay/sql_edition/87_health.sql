@@ -11,6 +11,11 @@ BEGIN
     END IF;
 END $$;
 
+-- Unlike to_regclass(), it needs no privilege on the schema.
+CREATE OR REPLACE FUNCTION outbox.relation_named(name text) RETURNS regclass LANGUAGE sql STABLE
+RETURN (SELECT c.oid FROM parse_ident(name) AS parts JOIN pg_namespace AS n ON nspname = parts[1]::name
+          JOIN pg_class AS c ON relnamespace = n.oid AND relname = parts[2]::name WHERE relkind IN ('r', 'p'));
+
 -- The problems of triggers and rules. The second server's puller calls this too. Tables with the same cause share a row.
 CREATE OR REPLACE FUNCTION outbox.capture_problems() RETURNS TABLE (severity text, problem text, detail text)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
@@ -31,9 +36,8 @@ CREATE OR REPLACE FUNCTION outbox.capture_problems() RETURNS TABLE (severity tex
                 UNION SELECT target FROM outbox.unused_functions() WHERE target IS NOT NULL) AS incomplete
         UNION
         SELECT 'failing', 'capture disabled', c.oid, 'it has taken the name of a tracked table, but is not tracked'
-          FROM rules, unnest((t).table_names) AS former, parse_ident(former) AS parts
-          JOIN pg_namespace AS n ON nspname = parts[1]::name JOIN pg_class AS c ON relnamespace = n.oid AND relname = parts[2]::name
-         WHERE relkind IN ('r', 'p') AND NOT EXISTS (SELECT FROM triggers WHERE triggers.target = c.oid)
+          FROM rules, unnest((t).table_names) AS former JOIN pg_class AS c ON c.oid = outbox.relation_named(former)
+         WHERE NOT EXISTS (SELECT FROM triggers WHERE triggers.target = c.oid)
         UNION
         SELECT 'degraded', 'capture disabled', inhrelid, 'it inherits from a tracked table, but is not tracked'
           FROM pg_inherits JOIN pg_class ON oid = inhrelid
@@ -52,6 +56,13 @@ CREATE OR REPLACE FUNCTION outbox.capture_problems() RETURNS TABLE (severity tex
                format('a trigger of its list in table %s is %s', items, CASE WHEN mode IS NULL THEN 'missing' ELSE 'disabled' END)
           FROM (SELECT * FROM rules WHERE (t).lists IS NOT NULL OFFSET 0) AS with_lists, outbox.list_triggers(t)
          WHERE definition IS NOT NULL AND coalesce(mode, 'D') = 'D'
+        UNION
+        SELECT 'degraded', 'capture disabled', tgrelid, 'the trigger of a list is disabled in this partition'
+          FROM pg_trigger WHERE tgname ^@ '!outbox_list' AND tgparentid <> 0 AND tgenabled = 'D'
+        UNION
+        SELECT 'failing', 'capture disabled', target, format('table %s has replaced that of its list "%s"', former, name)
+          FROM rules, outbox.lists_of(t), unnest((list).table_names) AS former
+         WHERE outbox.relation_named(former) <> outbox.table_of_list(name, list)
         UNION
         SELECT DISTINCT 'failing', 'capture disabled', (shape ->> 'target')::oid::regclass,
                'a writer has changed the setting outbox.staged, so some of its changes have made no events'
