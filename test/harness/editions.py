@@ -58,7 +58,7 @@ class Editions:
     def attempt(self, sql):
         """Runs it in both, and returns their common rows or SQLSTATE."""
         native, edition = (self._outcome(session, sql) for session in self.sessions)
-        assert edition == native, sql
+        assert edition == native, f"{sql}\nSQL edition: {edition}\nextension:   {native}"
         return native
 
     def run(self, sql):
@@ -68,9 +68,13 @@ class Editions:
 
     def compare(self, in_any_order=False):
         """Ignores the whitespace of payloads, and on request the order of their members."""
-        members = dict if in_any_order else tuple
-        native, edition = ([(json.loads(payload, object_pairs_hook=members, parse_float=lambda text: {text}), *fields)
-                            for payload, *fields in session.execute(EVENTS, (self.compared,))] for session in self.sessions)
+        def parsed(payload):
+            return json.loads(payload, object_pairs_hook=dict if in_any_order else tuple, parse_float=lambda text: {text})
+
+        native, edition = ([(parsed(payload), *fields, headers and {name: parsed(value) if name.endswith("-payload") else value
+                                                                    for name, value in headers.items()})
+                            for payload, *fields, headers in session.execute(EVENTS, (self.compared,))]
+                           for session in self.sessions)
         for expected, found in itertools.zip_longest(native, edition):
             assert found == expected, f"\nSQL edition: {found}\nextension:   {expected}"
         self.compared += len(native)

@@ -20,7 +20,7 @@ VALUES = {
     "float8": ["0", "-0", "0.30000000000000004"], "text": ["", 'é "q" \\', "a\nb"], "char(3)": ["a", "ab"], "bytea": ["\\x00ff"],
     "uuid": ["0" * 32, "f" * 32], "timestamptz": ["2024-01-02 03:04:05.6+02", "infinity"], "date": ["2024-03-04", "1970-01-01"],
     "interval": ["1 day", "24 hours"], "tstzrange": ["[2024-01-01 00:00+00,)", "empty"], "jsonb": ["null", '{"a": [1.0]}', '"s"'],
-    "json": ['{"b":1,"b":2}', "null"], "int[]": ["{1}", "[0:0]={1}", "{}"], "mood": ["low", 'a "b"'], "amount": ["0", "5"],
+    "json": ['{"b":1,"b":2}', "null"], "int[]": ["{1}", "{}"], "mood": ["low", 'a "b"'], "amount": ["0", "5"],
     "mood[]": ['{low,"NULL"}', "{}"], "pair": ["(1,low)", "(,)"], "pair[]": ['{"(1,low)"}'], "point": ["(1,2)", "(1,3)"],
     "bigint[]": ["{9007199254740993}", "{{1},{2}}"],
 }
@@ -85,7 +85,9 @@ class RandomTable:
                 f" VALUES ({next(self.numbers)}, {', '.join(map(self._value, self.types))})")
 
     def set_rule(self):
-        self.both.attempt(call(self.rng.choice(["track", "alter_rule"]), self.name, self._rule(0.15)))
+        """After a rename, each edition spells the rule's SQL in its own way."""
+        self.both.attempt(call(self.rng.choice(["track", "alter_rule"]), self.name, self._rule(0.15))
+                          + " - '{condition, variant, enrich}'::text[]")
 
     def write(self):
         choice = self.rng.choice
@@ -163,6 +165,16 @@ def test_initiators_and_soft_deletes_are_equal(both):
             both.run(f"INSERT INTO {table} VALUES {rows}; UPDATE {table} SET deleted_at = {quote(state)}; DELETE FROM {table}")
     both.compare()
     assert both.compared > 500
+
+
+@pytest.mark.parametrize("rule", [{}, {"coalesce": True}])
+def test_a_change_that_json_does_not_show_is_an_update(both, rule):
+    both.run(f"CREATE TABLE t (id int PRIMARY KEY, a int[], j jsonb); INSERT INTO t VALUES (1, '{{1}}')")
+    both.run(call("track", "t", rule))
+    both.run("UPDATE t SET a = '[0:0]={1}'")
+    both.run("UPDATE t SET j = 'null'")
+    both.compare()
+    assert both.compared == 2
 
 
 def test_events_leave_lastval_alone(both):

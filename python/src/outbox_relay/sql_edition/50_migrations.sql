@@ -64,7 +64,8 @@ BEGIN
             SELECT current_names ->> key, value, true FROM jsonb_each(outbox.masks_of(was.rule)) WHERE current_names ? key
             UNION ALL
             SELECT key, value, false FROM jsonb_each(by_name)
-             WHERE key = ANY (names) AND key <> ALL (outbox.field_columns(tracking.rule) || outbox.names_in(tracking.rule -> 'include'))
+             WHERE key = ANY (names) AND outbox.is_published(tracking.rule, key)
+               AND key <> ALL (outbox.field_columns(tracking.rule) || outbox.names_in(tracking.rule -> 'include'))
         ) AS masks (name, way, is_own)));
     RETURN tracking;
 END $$;
@@ -199,7 +200,7 @@ BEGIN
     IF tracking.rule -> 'columns' = 'null' THEN
         tracking.rule := outbox.hiding(tracking.rule, ARRAY(
             SELECT name FROM unnest(names) AS name
-             WHERE name = ANY (hidden_names) AND outbox.is_published(tracking.rule, name)
+             WHERE name = ANY (hidden_names) AND outbox.is_readable(tracking.rule, name)
                AND jsonb_exists(tracking.rule -> 'include', name) IS NOT TRUE));
         tracking.rule := outbox.with_hidden_secrets(tracking.rule, target, columns, added || renamed);
     END IF;

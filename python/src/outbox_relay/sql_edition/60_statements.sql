@@ -64,7 +64,7 @@ CREATE OR REPLACE FUNCTION outbox.shown_sql(source text, c outbox.table_column, 
 RETURN CASE rule -> 'mask' ->> c.name
        WHEN 'null' THEN 'NULL::text'
        WHEN 'redact' THEN format($$CASE WHEN num_nulls(%s) = 0 THEN '[redacted]' END$$, outbox.field_sql(source, c))
-       WHEN 'sha256' THEN format('outbox.salted_hash(to_json(%s))', outbox.value_sql(source, c, rule))
+       WHEN 'sha256' THEN format('outbox.salted_hash(to_json(%s))', outbox.value_sql(source, c, '{}'))
        ELSE outbox.value_sql(source, c, rule) END;
 
 CREATE OR REPLACE FUNCTION outbox.json_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE sql STABLE
