@@ -186,7 +186,8 @@ class LargeFailureTest : public testing::TestWithParam<std::tuple<Kind, std::siz
         for (const Seq seq : std::exchange(broker_.sent, {}))
             in_flight_.emplace(now_ + (will_fail(ledger_->claims()[seq].id) ? 1ms : confirm_time_), seq);
         const auto end = in_flight_.upper_bound(now_);
-        for (const auto &[time, seq] : std::ranges::subrange(in_flight_.begin(), end)) {
+        for (auto each = in_flight_.begin(); each != end; ++each) {
+            const Seq seq = each->second;
             const EventId id = ledger_->claims()[seq].id;
             broker_.answers.push_back({will_fail(id) ? Kind::refused : Kind::confirmed, seq});
             if (will_fail(id))
