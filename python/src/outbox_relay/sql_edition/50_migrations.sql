@@ -56,7 +56,8 @@ CREATE OR REPLACE FUNCTION outbox.with_followed_masks(tracking outbox.tracking, 
     RETURNS outbox.tracking LANGUAGE plpgsql AS $$
 DECLARE
     names CONSTANT text[] := outbox.column_names(tracking.columns);
-    by_name CONSTANT jsonb := coalesce(was.vacated_masks, '{}') || coalesce(outbox.masks_of(was.rule), '{}');
+    by_name CONSTANT jsonb := (coalesce(was.vacated_masks, '{}') || coalesce(outbox.masks_of(was.rule), '{}'))
+                              - outbox.names_in(was.rule -> 'exclude');     -- those names stay excluded
 BEGIN
     tracking.vacated_masks := nullif(by_name - names, '{}');
     tracking.rule := jsonb_set(tracking.rule, '{mask}', (
