@@ -336,7 +336,8 @@ BEGIN
         USING rule ->> 'entity', rule ->> 'schema_version',
               nullif(jsonb_strip_nulls(jsonb_build_object(
                   'outbox-partial', nullif(outbox.is_partial_truncation(target, rule ->> 'entity'), false),
-                  'outbox-tenants', outbox.tenants_of(rule))), '{}');
+                  'outbox-tenants', CASE WHEN outbox.tenants_of(rule) IS NOT NULL       -- unless a migration has dropped them
+                                         THEN outbox.tenants_of((outbox.next_tracking(target, function)).rule) END)), '{}');
     END IF;
 END $$;
 
