@@ -101,8 +101,8 @@ bool is_header_of_sql_edition(std::string_view name, const JsonbValue &value)
 {
     if (name == log::partial_header)
         return value.type == jbvBool;
-    return value.type == jbvString &&
-           (name == log::moved_header || name == log::tenants_header || name.starts_with(log::former_header_prefix));
+    return value.type == jbvString && (name == log::moved_header || name == log::moved_on_header ||
+                                       name == log::tenants_header || log::is_for_one_tenant(name));
 }
 
 Jsonb *headers_in(const char *json)
@@ -121,9 +121,10 @@ Jsonb *headers_in(const char *json)
         const std::string_view name(key.val.string.val, key.val.string.len);
         if (!is_header_of_sql_edition(name, value))
             return take_headers(headers);
-        if (name == log::former_event_type_header)
+        if (name == log::former_event_type_header || name == log::arrival_event_type_header)
             check_event_type(cstring_to_text_with_len(value.val.string.val, value.val.string.len));
-        if (name == log::former_payload_header && !is_json(pnstrdup(value.val.string.val, value.val.string.len)))
+        if ((name == log::former_payload_header || name == log::arrival_payload_header) &&
+            !is_json(pnstrdup(value.val.string.val, value.val.string.len)))
             return take_headers(headers);
     }
     return headers;

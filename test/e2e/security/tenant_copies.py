@@ -82,6 +82,7 @@ def test_each_copy_ends_equal_to_its_tenants_rows(brokerless, make_server, recei
         source = sql_edition.install(sql_edition.stock_server(make_server))
         rules = OF_BOTH_EDITIONS | {"enriched": {"enrich": ENRICH}}
         sql_edition.pull(pg, source)
+        source.execute("GRANT pg_read_all_data TO ann")
     source.execute("CREATE TABLE tags (t_id int, tag text, PRIMARY KEY (t_id, tag))")
     for table, rule in rules.items():
         source.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, workspace_id int, project_id int, note text)")

@@ -81,7 +81,7 @@ def test_a_changed_key_is_reported_before_and_after_a_write_and_no_lock_is_await
     assert pg.value("SELECT hidden FROM outbox.rules") == ["api_token"]
     assert capture_problems(pg, "SET outbox.on_unsupported = warn;" + call("track", "t", {"data_query": "SELECT 1"})) == [
         "degraded | capture disabled | table public.t: its rule has an unsupported key that can hide data, so it makes no events"]
-    keyless = call("track", "t", {"columns": ["id"], "condition": None}) + "; ALTER TABLE t DROP id"
+    keyless = call("track", "t", {"columns": ["id"], "data_query": None}) + "; ALTER TABLE t DROP id"
     assert capture_problems(pg, keyless)[0] == (
         "failing | capture disabled | table public.t: its rule has neither a key nor a column left")
 
