@@ -169,7 +169,7 @@ def test_initiators_and_soft_deletes_are_equal(both):
 
 @pytest.mark.parametrize("rule", [{}, {"coalesce": True}])
 def test_a_change_that_json_does_not_show_is_an_update(both, rule):
-    both.run(f"CREATE TABLE t (id int PRIMARY KEY, a int[], j jsonb); INSERT INTO t VALUES (1, '{{1}}')")
+    both.run("CREATE TABLE t (id int PRIMARY KEY, a int[], j jsonb); INSERT INTO t VALUES (1, '{1}')")
     both.run(call("track", "t", rule))
     both.run("UPDATE t SET a = '[0:0]={1}'")
     both.run("UPDATE t SET j = 'null'")
