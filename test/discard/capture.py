@@ -152,3 +152,12 @@ def test_the_sql_edition_writes_its_event(make_server):
         owner.execute("""CREATE TABLE t (id int PRIMARY KEY, secret text); SELECT outbox.track('t', '{"exclude": "secret"}')""")
         pg.execute("SET LOCAL debug_discard_caches = 1; INSERT INTO t VALUES (1, 's')")
         assert sql_edition.take(owner) == [{"id": 1}]
+
+
+@pytest.mark.long
+def test_the_sql_edition_flushes_an_entity_with_a_list(make_server):
+    pg = sql_edition.install(sql_edition.stock_server(make_server))
+    with pg.connect(user="ann") as owner:
+        owner.execute(PLAIN + track(columns=["id"], lists={"tags": {"table": "tags", "key": "t_id", "value": "tag"}}))
+        pg.execute("SET LOCAL debug_discard_caches = 1; INSERT INTO t VALUES (1); INSERT INTO tags VALUES (1, 'x')")
+        assert sql_edition.take(owner) == [{"id": 1, "tags": ["x"]}]

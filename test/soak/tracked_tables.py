@@ -219,7 +219,8 @@ def create_with_outbox(server, name):
 def create_with_sql_edition(server, name):
     server.execute("GRANT CREATE ON DATABASE postgres TO plane")
     sources.as_owner(server, sql_edition.SCRIPT)
-    return _create_source_table(server, name, f"SELECT outbox.track('{name}')")
+    rule = {"condition": "id IS NOT NULL", "variant": f"SELECT '{name}' FROM {name} WHERE id = $1.id"}
+    return _create_source_table(server, name, sql_edition.call("track", name, rule))
 
 
 def with_entities(tables):

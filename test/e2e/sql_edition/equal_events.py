@@ -206,6 +206,8 @@ BAD_CALLS = [
     "track(NULL)", "track('t', NULL)", "track('v')", "track('keyless')", "track('part')", "track('temporary')", "track(1)",
     "track('outbox.event')", "untrack('keyless')", "untrack('part')", "alter_rule('keyless', '{}')", "alter_rule('parent', '1')",
     "grant_access(NULL, 'backup')", "grant_access('ann', 'backup', NULL)", "grant_access('ann', 'all')",
+    f"emit('a', '[{','.join(2000 * ['1e100000'])}]')", "emit('a', to_jsonb(repeat('x', 17000000)))",
+    "track('t', jsonb_build_object('initiator_id_setting', ARRAY(SELECT 'a.b' || generate_series(1, 80000))))",
     "emit(NULL, '1')", "emit('a', NULL)", "emit('', '1')", "emit('a', '1', entity_id => '1')",
     *(f"emit('a', '1', headers => '{headers}')" for headers in (
         "[]", '{"": 1}', '{"a": null}', '{"a": 0.12345678901234567890}', '{"a": 1e999}', json.dumps({"a": "x" * 4090}))),

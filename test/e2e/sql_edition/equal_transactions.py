@@ -161,6 +161,23 @@ def test_the_sql_and_its_functions_have_the_table_s_schema_as_their_search_path(
     assert both.compared == 2
 
 
+@pytest.mark.parametrize("rule", [{}, {"lists": {"items": {"table": "items", "key": "t_id", "value": "n"}}}], ids=["plain", "lists"])
+def test_an_oversized_event_omits_the_same_values(both, rule):
+    both.run("CREATE TABLE t (id int PRIMARY KEY, a text, b text, c text); CREATE TABLE items (t_id int, n int)")
+    both.run(call("track", "t", rule | {"watch": ["a", "b", "c"], "exclude": ["c"], "excluded_changes": True}))
+    fitting = 15 * 1024 * 1024 - len('{"data":{"id":1,"a":"","b":null},"previous_attributes":{}}') - len(',"items":[]') * bool(rule)
+    both.run(f"INSERT INTO t SELECT i, repeat('x', {fitting} + i - 1) FROM generate_series(1, 2) AS i")
+    both.run("UPDATE t SET a = repeat('y', 9000000), b = 'small', c = 'changed' WHERE id = 1")
+    both.compare()
+    assert both.attempt("SELECT payload::jsonb -> 'omitted' FROM outbox.event ORDER BY id") == [(None,), (["a"],), (["a"],)]
+    if rule:
+        both.run("DELETE FROM t; INSERT INTO t VALUES (3); INSERT INTO items SELECT 3, generate_series(1, 10000)")
+        both.run("INSERT INTO items VALUES (3, 0)")
+        both.run("DELETE FROM items WHERE n < 2")
+        assert both.attempt("""SELECT payload::jsonb -> 'omitted', json_array_length(payload #> '{data,items}') FROM outbox.event
+                                WHERE entity_id = '3' ORDER BY id""") == [(None, 10_000), (["items"], None), (["items"], None)]
+
+
 def test_a_deferrable_key_coalesces(both):
     both.run("CREATE TABLE t (id int PRIMARY KEY DEFERRABLE, name text); INSERT INTO t VALUES (1, 'a'), (2, 'b')")
     assert both.attempt("SELECT outbox.track('t') -> 'coalesce'") == [(True,)]

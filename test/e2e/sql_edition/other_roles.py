@@ -134,6 +134,9 @@ def test_supabase_s_roles_write_their_tables_and_cannot_touch_events(make_server
             SELECT coalesce(proacl, acldefault('f', proowner)), pronamespace FROM pg_proc UNION ALL
             SELECT relacl, relnamespace FROM pg_class UNION ALL SELECT nspacl, oid FROM pg_namespace) AS objects(acl, schema)
          WHERE schema = 'outbox'::regnamespace ORDER BY 1""") == [("pg_monitor",), ("project",)]
+    assert pg.execute("""SELECT count(*) BETWEEN 25 AND 35, bool_or(prosecdef OR proacl <> '{project=X/project}') FROM pg_proc
+                          WHERE pronamespace = 'outbox'::regnamespace
+                            AND (proconfig::text ~ 'search_path') IS NOT TRUE""") == [(True, False)]
 
     run_as("project", f"""SELECT outbox.untrack('auth.users'); GRANT USAGE ON SCHEMA outbox TO anon;
         GRANT EXECUTE ON FUNCTION outbox.emit, outbox.rule_of TO anon; GRANT SELECT ON outbox.rules, outbox.event TO anon;

@@ -137,6 +137,38 @@ def test_a_rule_runs_no_code_of_another_role_and_takes_no_whole_row(pg, ann):
             ann.execute(call("alter_rule", "t", {"variant": sql}))
 
 
+def test_another_role_s_overload_does_not_run(pg, ann):
+    ann.execute("CREATE FUNCTION label(anyelement) RETURNS text STABLE LANGUAGE sql AS 'SELECT 1::text'")
+    ann.execute(call("alter_rule", "t", {"variant": "label($1.id)"}))
+    roles.run(pg, "bob", "CREATE FUNCTION label(int) RETURNS text STABLE RETURN current_user")
+    assert health(ann)[0] == "failing" and "label(integer) belongs to another role" in health(ann)[1]
+    ann.execute(WRITE.format(1))
+    roles.run(pg, "bob", "DROP FUNCTION label(int)")
+    ann.execute(WRITE.format(2))
+    assert take(ann, "event_type") == ["outbox.uncaptured", "1.created"]
+
+
+def test_a_prepare_does_not_wait_for_a_prepared_transaction_for_good(pg):
+    roles.run(pg, "ann", "INSERT INTO t VALUES (1)")
+    pg.execute("ALTER SYSTEM SET max_prepared_transactions = 2")
+    pg.stop()
+    pg.start()
+    prepare = "BEGIN; INSERT INTO tags VALUES (1, '{0}'); PREPARE TRANSACTION '{0}'"
+    with pg.connect(user="ann") as session:
+        session.execute(prepare.format("a"))
+        with pytest.raises(psycopg.errors.DeadlockDetected, match="waited too long for a prepared transaction"):
+            session.execute(prepare.format("b"))
+        session.execute("COMMIT PREPARED 'a'")
+        assert take(session)[-1] == data(1)
+
+
+def test_a_new_column_of_intervals_ignores_the_writer_s_settings(ann):
+    ann.execute("CREATE TABLE u (id int PRIMARY KEY); SELECT outbox.track('u'); SET IntervalStyle = iso_8601")
+    ann.execute("ALTER TABLE u ADD span interval DEFAULT '1 day'; INSERT INTO u SELECT generate_series(1, 3)")
+    ann.execute("INSERT INTO u VALUES (4)")
+    assert take(ann, "payload #>> '{data,span}'") == 4 * ["1 day"]
+
+
 @pytest.mark.core
 def test_a_writer_cannot_read_the_salt_or_suppress_an_event_unnoticed(pg, ann):
     ann.execute("SELECT outbox.grant_access('bob', 'application', 'testing', 'operator', 'pull')")
@@ -176,7 +208,7 @@ def test_ddl_between_writes_fails_no_commit_and_shows_no_tenant_another_s_list(a
     ann.execute("DELETE FROM tags; ALTER TABLE tags ALTER tag TYPE int USING 0")
     ann.execute("INSERT INTO t VALUES (2); DROP TABLE t; SELECT outbox.track('kinds')")
     assert take(ann, "concat_ws(' ', event_type, workspace_id, headers ->> 'outbox-moved-on')") == [
-        "t.created a", "t.updated a", "t.updated a workspace", "t.updated b", "t.updated b", "outbox.uncaptured"]
+        "t.created a", "t.updated a", "t.updated a workspace", "t.updated b", "outbox.uncaptured", "outbox.uncaptured"]
 
 
 @pytest.mark.parametrize("migration", ["RENAME TO status", "RENAME VALUE 'open' TO 'active'"])

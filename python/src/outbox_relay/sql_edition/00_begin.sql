@@ -6,7 +6,7 @@
 -- The script is the files of sql/edition, joined in name order. They form one statement, so that it
 -- is atomic with any client, also with one that continues after an error.
 --
--- The public functions and the trigger functions set a safe search_path. All others inherit it, and are granted to nobody.
+-- The public functions and the trigger functions set a safe search_path. All others can rely on it, and are granted to nobody.
 --
 -- A dump shows the body after RETURN without quotes, and Liquibase takes a question mark there for a parameter. So such
 -- bodies call jsonb_exists() instead of its operator.

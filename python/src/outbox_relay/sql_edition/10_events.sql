@@ -73,8 +73,7 @@ BEGIN
     IF id % 10000 = 0 OR current_setting('outbox.staged', true) <> '' THEN
         PERFORM outbox.warn_of_backlog() WHERE id % 10000 = 0;
         -- The event must follow the staged changes, so the flush gives it a later id.
-        ignored := CASE WHEN outbox.last_staged() IS NOT NULL
-                        THEN length(outbox.stage_fields(jsonb_build_object('kind', 'event', 'event', id))) END;
+        ignored := CASE WHEN outbox.last_staged() IS NOT NULL THEN length(outbox.stage('event', note => ARRAY[id::text])) END;
     END IF;
     RETURN id;
 END $$;
@@ -170,6 +169,8 @@ BEGIN
     ELSIF entity_type IS NULL AND coalesce(entity_id, ordering_key) IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = 'entity_id and ordering_key need an entity_type',
             HINT = 'Give entity_type too.';
+    ELSIF (pg_column_size(payload) > 1000 OR pg_column_compression(payload) IS NOT NULL) AND outbox.is_longer(payload, 16 * 1024 * 1024) THEN
+        RAISE program_limit_exceeded USING MESSAGE = 'payload exceeds 16 MB', HINT = 'Emit a reference to the data.';
     ELSIF jsonb_typeof(payload) = 'string' THEN
         PERFORM outbox.warn_of_encoded_payload(event_type, payload #>> '{}');
     END IF;

@@ -6,7 +6,7 @@
 --   parts       The SQL, with qualified names. Each part is a text, a column of the changed row, or a relation.
 --   relations   By recorded name, the tables and views that it reads, with the current names of their columns.
 --   reads       Whether its result can depend on other rows.
---   path        The search path that it needs, if it calls a function that is not built in. See evaluate().
+--   calls       If it calls a function that is not built in, its search path and the names of all that it calls.
 --
 -- The changed row can be used only by its columns. Nothing could keep a renamed secret out of to_jsonb($1) - 'card'.
 
@@ -26,8 +26,11 @@ $$;
 -- The objects whose code can run when these are used, and what keeps the installer from using each, if anything.
 -- Planning a query runs the functions in a table's indexes and constraints, which its owner can add at any moment.
 CREATE OR REPLACE FUNCTION outbox.reached_objects(classes regclass[], objects oid[])
-    RETURNS TABLE (class regclass, object oid, obstacle text) LANGUAGE sql STABLE SET jit = off AS $$
-    WITH RECURSIVE reached (class, object) AS (
+    RETURNS TABLE (class regclass, object oid, obstacle text)
+    LANGUAGE plpgsql STABLE SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
+#variable_conflict use_column
+BEGIN
+    RETURN QUERY WITH RECURSIVE reached (class, object) AS (
         SELECT * FROM unnest(classes, objects)
         UNION
         SELECT next.* FROM reached, LATERAL (
@@ -48,8 +51,8 @@ CREATE OR REPLACE FUNCTION outbox.reached_objects(classes regclass[], objects oi
       FROM reached JOIN pg_roles AS installer ON installer.oid = outbox.installer()
       LEFT JOIN LATERAL (SELECT * FROM pg_class WHERE class = 'pg_class'::regclass AND oid = object OFFSET 0) AS c ON true
       LEFT JOIN LATERAL (SELECT proowner FROM pg_proc WHERE class = 'pg_proc'::regclass AND oid = object OFFSET 0) AS p ON true
-      LEFT JOIN LATERAL (SELECT typowner FROM pg_type WHERE class = 'pg_type'::regclass AND oid = object OFFSET 0) AS y ON true
-$$;
+      LEFT JOIN LATERAL (SELECT typowner FROM pg_type WHERE class = 'pg_type'::regclass AND oid = object OFFSET 0) AS y ON true;
+END $$;
 
 CREATE OR REPLACE FUNCTION outbox.obstacle_in(class regclass, objects oid[]) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT min(obstacle) FROM outbox.reached_objects(array_fill(class, ARRAY[cardinality(objects)]), objects));
@@ -60,17 +63,48 @@ RETURN concat_ws(', ', quote_ident((outbox.name_of(target))[1]), (
     SELECT string_agg(DISTINCT typnamespace::regnamespace::text, ', ') FROM unnest(outbox.columns_of(target))
       JOIN pg_type AS y ON y.oid = base_type WHERE typtype = 'b' AND NOT outbox.is_built_in(base_type)), 'pg_temp');
 
+-- PostgreSQL picks a function or an operator by its name at each call. Any role that may create one could add a better match.
+CREATE OR REPLACE FUNCTION outbox.rival_of(calls jsonb) RETURNS text LANGUAGE plpgsql STABLE STRICT AS $$
+DECLARE
+    names CONSTANT name[] := calls ->> 'names';
+    schemas CONSTANT name[] := calls ->> 'schemas';
+BEGIN
+    RETURN (SELECT pg_describe_object(class, object, 0) || ' belongs to another role' FROM (
+                SELECT tableoid, oid, proowner, pronamespace FROM pg_proc WHERE proname = ANY (names)
+                UNION ALL SELECT tableoid, oid, oprowner, oprnamespace FROM pg_operator WHERE oprname = ANY (names)
+                OFFSET 0) AS named (class, object, owner, schema)
+             WHERE CASE WHEN NOT outbox.is_built_in(object) THEN NOT pg_has_role(owner, (SELECT outbox.installer()::oid), 'MEMBER')
+                                                                 AND (SELECT nspname FROM pg_namespace WHERE oid = schema) = ANY (schemas) END
+             LIMIT 1);
+END $$;
+
 -- A user's function may rely on the search path, and so does IS DISTINCT FROM on a type such as citext. Generated code must not
 -- run under that path, where other roles may create functions. So such SQL runs by itself, and is planned for each call.
--- "query" has one column, "value", and the inputs $4 and $5.
-CREATE OR REPLACE FUNCTION outbox.evaluate(path text, query text, type anyelement, new_inputs text[], old_inputs text[])
+-- "query" has one column, "value", and the inputs $1 and $2.
+CREATE OR REPLACE FUNCTION outbox.evaluate(calls jsonb, query text, type anyelement, new_inputs text[], old_inputs text[])
     RETURNS anyelement LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    result record := ROW(set_config('search_path', path, true));
+    rival CONSTANT text := outbox.rival_of(calls);
+    result record;
 BEGIN
-    EXECUTE query INTO result USING NULL, NULL, NULL, new_inputs, old_inputs;
+    IF rival IS NOT NULL THEN
+        RAISE insufficient_privilege USING MESSAGE = 'the SQL of a rule cannot run, because ' || rival,
+            HINT = format('The rule could call it as role %s. Drop or rename it, or give it to that role.', outbox.installer());
+    END IF;
+    PERFORM set_config('search_path', coalesce(calls ->> 'path', 'pg_catalog, pg_temp'), true);
+    EXECUTE query INTO result USING new_inputs, old_inputs;
     RETURN result.value;
 END $$;
+
+-- The member "calls" of an expression with this parse tree.
+CREATE OR REPLACE FUNCTION outbox.calls_in(tree text, path text) RETURNS jsonb LANGUAGE sql STABLE
+RETURN (SELECT jsonb_build_object('path', path, 'names', array_agg(DISTINCT name)::text, 'schemas', (array_agg(DISTINCT nspname) || ARRAY(
+                   SELECT (parse_ident(m[1]))[1]::name FROM regexp_matches(path, '"(?:[^"]|"")*"|[^ ,]+', 'g') AS m))::text)
+          FROM (SELECT proname, pronamespace FROM regexp_matches(tree, ':(?:func|aggfno|winfno)id ([0-9]+)', 'g') AS m
+                  JOIN pg_proc ON oid = m[1]::oid
+                UNION SELECT oprname, oprnamespace FROM regexp_matches(tree, ':opno ([0-9]+)', 'g') AS m
+                  JOIN pg_operator ON oid = m[1]::oid) AS called (name, schema)
+          JOIN pg_namespace ON oid = schema);
 
 -- Returns the function's body as PostgreSQL prints it, its parse tree, and the relations and columns that it uses.
 CREATE OR REPLACE FUNCTION outbox.try_sql(target regclass, key text, body text, OUT printed text, OUT tree text,
@@ -201,7 +235,8 @@ BEGIN
                                             'type', outbox.own_type_of(target, attnum)) END ORDER BY place)
                     FROM jsonb_array_elements(outbox.parts_of_sql(key, printed, own, relations)) WITH ORDINALITY AS p (part, place)
                     LEFT JOIN pg_attribute ON attrelid = target AND attname = (part ->> 'column')::name),
-        'relations', relations, 'reads', calls OR relations <> '{}', 'path', CASE WHEN calls THEN outbox.search_path_of(target) END));
+        'relations', relations, 'reads', calls OR relations <> '{}',
+        'calls', CASE WHEN calls THEN outbox.calls_in(trial.tree, outbox.search_path_of(target)) END));
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.refuse_obstacle(target regclass, obstacle text) RETURNS text LANGUAGE sql STRICT

@@ -75,10 +75,13 @@ BEGIN
     RETURN CASE json_typeof(value) WHEN 'string' THEN value #>> '{}' ELSE value::text END;
 END $$;
 
--- The value as in JSON, without quotes. For the usual types of keys, a cast gives the same at less cost.
+-- For the usual types of keys, a cast to text costs less than the general way, and gives the same.
+CREATE OR REPLACE FUNCTION outbox.casts_plainly(c outbox.table_column) RETURNS boolean LANGUAGE sql STABLE
+RETURN c.base_type::regtype::text IN ('smallint', 'integer', 'bigint', 'uuid', 'text', 'character varying');
+
+-- The value as in JSON, without quotes.
 CREATE OR REPLACE FUNCTION outbox.text_sql(source text, c outbox.table_column) RETURNS text LANGUAGE sql STABLE
-RETURN format(CASE WHEN c.base_type::regtype::text IN ('smallint', 'integer', 'bigint', 'uuid', 'text', 'character varying')
-                   THEN '%s::text' ELSE 'outbox.unquoted(to_json(%s))' END, outbox.value_sql(source, c, '{}'));
+RETURN format(CASE WHEN outbox.casts_plainly(c) THEN '%s::text' ELSE 'outbox.unquoted(to_json(%s))' END, outbox.value_sql(source, c, '{}'));
 
 -- One column gives its text, and several give a JSON array.
 CREATE OR REPLACE FUNCTION outbox.key_sql(source text, t outbox.tracking, key text) RETURNS text LANGUAGE sql STABLE
@@ -87,10 +90,11 @@ RETURN (SELECT CASE count(*) WHEN 0 THEN 'NULL' WHEN 1 THEN min(outbox.text_sql(
           FROM outbox.columns_in(t, key) AS c);
 
 CREATE OR REPLACE FUNCTION outbox.entity_id_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT format($$CASE WHEN num_nulls(%s) = 0 THEN %s ELSE outbox.fail('not_null_violation', %L, %L) END$$,
+RETURN (SELECT format(CASE count(*) WHEN 1 THEN 'coalesce(%2$s, %3$s)' ELSE 'CASE WHEN num_nulls(%s) = 0 THEN %s ELSE %s END' END,
                       string_agg(outbox.field_sql(source, c), ', '), outbox.key_sql(source, t, 'entity_id'),
-                      format('column "%s" is null, but identifies the row in its event', string_agg(name, '" or "')),
-                      'Make the column NOT NULL, or give the rule another "entity_id".')
+                      format($$outbox.fail('not_null_violation', %L, %L)$$,
+                             format('column "%s" is null, but identifies the row in its event', string_agg(name, '" or "')),
+                             'Make the column NOT NULL, or give the rule another "entity_id".'))
           FROM outbox.columns_in(t, 'entity_id') AS c HAVING count(*) > 0);
 
 -- Values are compared in their stored form, so 1.0 and 1.00 differ. For the listed types, an operator does that at less cost.
@@ -117,8 +121,9 @@ RETURN coalesce((
 
 -- The values of these columns as an array of texts.
 CREATE OR REPLACE FUNCTION outbox.texts_sql(source text, columns outbox.table_column[]) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT format('ARRAY[%s]::text[]', string_agg(format('CASE WHEN num_nulls(%1$s) = 0 THEN concat(%1$s) END',
-                                                             outbox.field_sql(source, c)), ', '))
+RETURN (SELECT format('ARRAY[%s]::text[]', string_agg(format(
+                   CASE WHEN outbox.casts_plainly(c) THEN '%s::text' ELSE 'CASE WHEN num_nulls(%1$s) = 0 THEN concat(%1$s) END' END,
+                   outbox.field_sql(source, c)), ', '))
           FROM unnest(columns) AS c);
 
 -- The opposite of texts_sql(): a subquery with these columns.
@@ -136,13 +141,13 @@ DECLARE
 BEGIN
     IF condition IS NULL THEN
         RETURN 'true';
-    ELSIF NOT condition ? 'path' THEN
+    ELSIF NOT condition ? 'calls' THEN
         RETURN format('(%s)', outbox.expression_sql(condition, jsonb_build_object('', source || '.%s')));
     END IF;
     inputs := ARRAY(SELECT c FROM unnest(t.columns) AS c WHERE name = ANY (outbox.row_columns_in(jsonb_build_object('', condition))));
-    RETURN format('outbox.evaluate(%L, %L, NULL::boolean, %s, NULL)', condition ->> 'path',
+    RETURN format('outbox.evaluate(%L, %L, NULL::boolean, %s, NULL)', condition -> 'calls',
                   format('SELECT %s AS value FROM %s AS outbox_new', outbox.expression_sql(condition, '{"": "outbox_new.%s"}'),
-                         outbox.typed_sql('$4', inputs, t)), outbox.texts_sql(source, inputs));
+                         outbox.typed_sql('$1', inputs, t)), outbox.texts_sql(source, inputs));
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.watched_columns(t outbox.tracking) RETURNS SETOF outbox.table_column LANGUAGE sql STABLE AS $$
@@ -269,7 +274,7 @@ CREATE OR REPLACE FUNCTION outbox.insert_from_sql(operation text, old_row text, 
 RETURN (SELECT format($$
             INSERT INTO outbox.sql_edition_event (%s, entity_type, schema_version, entity_id, ordering_key,
                                                   workspace_id, project_id, initiator_id, initiator_type, payload)
-            SELECT %s, row_to_json(payload.*)
+            SELECT %s, outbox.fitted(row_to_json(payload.*), %L)
               FROM %s(%s) AS payload$$,
            first_columns,
            concat_ws(E',\n                ', first_values,
@@ -278,7 +283,7 @@ RETURN (SELECT format($$
                      outbox.key_sql(source, t, 'workspace_id'), outbox.key_sql(source, t, 'project_id'),
                      outbox.initiator_id_sql(CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END, t),
                      outbox.initiator_type_sql(t.rule)),
-           rows || ', LATERAL ', outbox.payload_sql(operation, source, old_row, t))
+           outbox.names_in(t.rule -> 'entity_id'), rows || ', LATERAL ', outbox.payload_sql(operation, source, old_row, t))
           FROM (VALUES (CASE WHEN operation IN ('DELETE', 'LEAVE') THEN old_row ELSE new_row END)) AS changed (source));
 
 -- The fields of the event that tells a row's former tenant that it is gone, as in src/log/header_names.hpp.
@@ -293,8 +298,8 @@ END $$;
 
 -- The members of a row's key.
 CREATE OR REPLACE FUNCTION outbox.identity_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN outbox.members_sql(ARRAY(SELECT format('%L || %s', to_json(name)::text || ':', outbox.json_sql(source, c, t.rule))
-                                  FROM outbox.columns_in(t, 'entity_id') AS c));
+RETURN (SELECT coalesce(string_agg(format('%L || %s', to_json(name)::text || ':', outbox.json_sql(source, c, t.rule)), $$ || ',' || $$), $$''$$)
+          FROM outbox.columns_in(t, 'entity_id') AS c);
 
 CREATE OR REPLACE FUNCTION outbox.removal_sql(old_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN format('outbox.removal_headers(%s, %s, %s, %s, %s, %s)', outbox.type_sql(t.rule, 'DELETE'),

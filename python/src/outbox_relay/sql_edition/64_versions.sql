@@ -1,8 +1,8 @@
 -- Row versions: the SQL that a rule with "variant", "enrich", "coalesce" or "lists" needs.
 --
 -- Its trigger does not write events. It passes the row's versions to 65_changes.sql, which is the same for all rules, and asks
--- the rule's "reader", another generated function, for all that depends on other rows. The reader's queries have the parameters
--- $3 for the key, $4 and $5 for the inputs of the new and the old row, and $6 for the edits of the lists.
+-- the rule's "reader", another generated function, for all that depends on other rows. The reader's queries get an array of
+-- changes as $3, and see each as outbox_change.
 
 CREATE OR REPLACE FUNCTION outbox.coalesces(rule jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE RETURN rule @> '{"coalesce": true}';
 
@@ -17,35 +17,44 @@ CREATE OR REPLACE FUNCTION outbox.lists_of(t outbox.tracking) RETURNS TABLE (nam
     SELECT key, jsonb_populate_record(NULL::outbox.tracking, value) FROM jsonb_each(t.lists)
 $$;
 
--- All that the shared functions must know about a rule. The changes of an entity are merged only if they have one shape.
-CREATE OR REPLACE FUNCTION outbox.shape_of(t outbox.tracking) RETURNS jsonb LANGUAGE sql STABLE
-RETURN (SELECT jsonb_strip_nulls(jsonb_build_object(
-            'target', split_part(t.table_identity, '/', 2), 'table', t.table_names[cardinality(t.table_names)],
-            'columns', hashtextextended(concat(ARRAY(SELECT (name, base_type) FROM unnest(t.columns)),
-                                               jsonb_path_query_array(t.lists, '$.*.columns[*].base_type')), 0),
-            'entity', t.rule -> 'entity', 'prefix', t.rule -> 'prefix',
-            'verbs', t.rule -> 'verbs', 'schema_version', t.rule -> 'schema_version', 'tenants', outbox.tenants_of(t.rule),
-            'reader', CASE WHEN outbox.has_reader(t) THEN outbox.sibling_of(t.function_name, 'read') END,
-            'coalesces', nullif(outbox.coalesces(t.rule), false), 'removes', nullif(outbox.reports_removals(t.rule), false),
-            'has_key', nullif(t.has_immediate_key AND NOT outbox.coalesces(t.rule), false),
-            'locks', nullif(reads OR t.lists <> '{}', false)))
-          FROM jsonb_path_match(t.expressions - 'condition', '$.*.reads == true') AS reads);
+-- A percent sign in the template is a JSON escape, so that each "%s" stands for a member. A last "+" in "watched" stands for the
+-- key "excluded_changes".
+CREATE OR REPLACE FUNCTION outbox.shape_of(t outbox.tracking, OUT shape outbox.shape) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    shape := (NULL, split_part(t.table_identity, '/', 2), t.table_names[cardinality(t.table_names)], t.rule ->> 'entity',
+              t.rule ->> 'prefix',
+              ARRAY(SELECT coalesce(t.rule -> 'verbs' ->> operation, '') FROM unnest('{insert, update, delete}'::text[]) AS operation),
+              t.rule ->> 'schema_version', outbox.tenants_of(t.rule),
+              CASE WHEN outbox.has_reader(t) THEN outbox.sibling_of(t.function_name, 'read') END, outbox.coalesces(t.rule),
+              outbox.reports_removals(t.rule) IS TRUE, (t.has_immediate_key AND NOT outbox.coalesces(t.rule)) IS TRUE,
+              (jsonb_path_match(t.expressions - 'condition', '$.*.reads == true') OR t.lists <> '{}') IS TRUE, NULL, NULL)::outbox.shape;
+    IF shape.reader IS NOT NULL OR shape.coalesces THEN
+        SELECT coalesce(string_agg(concat(',', replace(to_json(name)::text, '%', chr(92) || 'u0025'), ':%s'), ''), ''),
+               concat(string_agg((name IN (SELECT name FROM outbox.watched_columns(t)))::int::text, ''),
+                      CASE WHEN t.rule ? 'excluded_changes' THEN '+' END)
+          INTO shape.template, shape.watched FROM outbox.published_columns(t);
+    END IF;
+    shape.id := hashtextextended(concat(shape, ARRAY(SELECT (name, base_type) FROM unnest(t.columns)),
+                                        jsonb_path_query_array(t.lists, '$.*.columns[*].base_type')), 0);
+END $$;
 
 CREATE OR REPLACE FUNCTION outbox.digest_sql(source text, columns outbox.table_column[]) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT format('sha256(convert_to(concat(ROW(%s)), getdatabaseencoding()))', string_agg(outbox.field_sql(source, c), ', '))
-          FROM unnest(columns) AS c);
+RETURN (SELECT 'sha256(record_send(ROW(concat(ROW(' || string_agg(outbox.field_sql(source, c), ', ') || ')))))::text' FROM unnest(columns) AS c);
 
--- Versions are compared by their members. If different values can have the same JSON, a digest follows it, after a control
--- character that JSON cannot contain.
-CREATE OR REPLACE FUNCTION outbox.member_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT format('%L || %s', to_json(c.name)::text || ':', outbox.json_sql(source, c, rule)) || coalesce(
-                   ' || CASE WHEN ' || is_ambiguous || $$ THEN chr(1) || encode($$ || outbox.digest_sql(source, ARRAY[c])
-                   || $$, 'hex') || chr(1) ELSE '' END$$, '')
-          FROM format(CASE WHEN jsonb_exists(rule -> 'mask', c.name) OR c.conversion = 'checked' THEN 'true'
-                           WHEN c.base_type = 'json'::regtype THEN $$json_typeof(%s) = 'null'$$
-                           WHEN c.base_type = 'jsonb'::regtype THEN $$%s = 'null'$$
-                           WHEN (SELECT typcategory FROM pg_type WHERE oid = c.base_type) = 'A' THEN 'array_lower(%s, 1) <> 1' END,
-                      outbox.field_sql(source, c)) AS is_ambiguous);
+-- Null if the rule has no column whose different values can have the same JSON.
+CREATE OR REPLACE FUNCTION outbox.details_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT format('ARRAY[%s]::text[]', string_agg(coalesce(detail, 'NULL'), ', ')) FROM outbox.published_columns(t) AS c,
+               LATERAL (VALUES (CASE WHEN jsonb_exists(t.rule -> 'mask', name) OR conversion = 'checked' THEN outbox.digest_sql(source, ARRAY[c])
+                                     WHEN (SELECT typcategory FROM pg_type WHERE oid = base_type) = 'A'
+                                     THEN format('array_dims(%s)', outbox.field_sql(source, c)) END)) AS d (detail)
+        HAVING count(detail) > 0);
+
+-- One digest for all columns, unless "excluded_changes" needs one for each.
+CREATE OR REPLACE FUNCTION outbox.unshown_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT 'ARRAY[' || CASE WHEN jsonb_exists(t.rule, 'excluded_changes')
+                                THEN string_agg(format('%L || chr(1) || %s', to_json(name), outbox.digest_sql(source, ARRAY[c])), ', ')
+                                ELSE outbox.digest_sql(source, array_agg(c)) END || ']'
+          FROM outbox.columns_in(t, 'watch') AS c WHERE NOT outbox.is_published(t.rule, name));
 
 CREATE OR REPLACE FUNCTION outbox.input_columns(t outbox.tracking) RETURNS outbox.table_column[] LANGUAGE sql STABLE
 RETURN ARRAY(SELECT c FROM unnest(t.columns) AS c WHERE name = ANY (outbox.row_columns_in(t.expressions - 'condition')));
@@ -56,19 +65,18 @@ RETURN CASE WHEN source IS NULL THEN 'NULL::outbox.row_version' ELSE format('ROW
     format('CASE WHEN %s THEN %s ELSE %s END', outbox.condition_sql(source, t), coalesce(outbox.entity_id_sql(source, t), 'NULL'),
            outbox.key_sql(source, t, 'entity_id')),
     outbox.key_sql(source, t, 'ordering_key'), outbox.key_sql(source, t, 'workspace_id'), outbox.key_sql(source, t, 'project_id'),
-    outbox.digest_sql(source, ARRAY(SELECT outbox.watched_columns(t))),
-    (SELECT format('ARRAY[%s]::text[]', string_agg(outbox.member_sql(source, c, t.rule), ', ')) FROM outbox.published_columns(t) AS c),
-    CASE WHEN jsonb_exists(t.rule, 'excluded_changes') THEN (
-        SELECT format('ARRAY[%s]::text[]', string_agg(format($$%L || chr(1) || encode(%s, 'hex') || chr(1)$$, to_json(name),
-                                                             outbox.digest_sql(source, ARRAY[c])), ', '))
-          FROM outbox.columns_in(t, 'watch') AS c WHERE NOT outbox.is_published(t.rule, name)) ELSE 'NULL' END,
+    -- Without coalesce(), the cast would be one for each element, which costs more to prepare.
+    (SELECT format('coalesce(ARRAY[%s]::json[])::text[]', string_agg(format('to_json(%s)', outbox.shown_sql(source, c, t.rule)), ', '))
+       FROM outbox.published_columns(t) AS c),
+    coalesce(outbox.details_sql(source, t), 'NULL'), coalesce(outbox.unshown_sql(source, t), 'NULL'),
     outbox.identity_sql(source, t),
     outbox.texts_sql(source, ARRAY(SELECT outbox.columns_in(t, 'entity_id'))),
     outbox.texts_sql(source, outbox.input_columns(t)))) END;
 
--- The call for one changed row. The row that an INSERT or DELETE lacks is null.
+-- The call for one changed row. The row that an INSERT or DELETE lacks is null, and a coalescing rule then has nothing to decide.
 CREATE OR REPLACE FUNCTION outbox.versions_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN format('outbox.capture_versions(%L, %s, %s, %s, %s)', outbox.shape_of(t), outbox.version_sql(old_row, t),
+RETURN format(CASE WHEN outbox.coalesces(t.rule) AND old_row || new_row IS NULL THEN $$outbox.stage('row', $$ ELSE 'outbox.capture_versions(' END
+              || '%L, %s, %s, ARRAY[%s, %s])', outbox.shape_of(t), outbox.version_sql(old_row, t),
               outbox.version_sql(new_row, t), outbox.initiator_id_sql(coalesce(new_row, old_row), t), outbox.initiator_type_sql(t.rule));
 
 -- What a row of a list's table adds to the list of its entity ("sign" 1), or takes from it (-1). Null if it is no item.
@@ -82,7 +90,7 @@ RETURN CASE WHEN source IS NULL THEN 'NULL' ELSE (
 
 CREATE OR REPLACE FUNCTION outbox.items_sql(old_row text, new_row text, name text, list outbox.tracking, t outbox.tracking)
     RETURNS text LANGUAGE sql STABLE
-RETURN format('outbox.capture_items(%L, %s, %s, %s, %s)', outbox.shape_of(t), outbox.item_sql(old_row, -1, name, list),
+RETURN format('outbox.capture_items(%L, %s, %s, ARRAY[%s, %s])', outbox.shape_of(t), outbox.item_sql(old_row, -1, name, list),
               outbox.item_sql(new_row, 1, name, list), outbox.initiator_id_sql(coalesce(new_row, old_row), list),
               outbox.initiator_type_sql(t.rule));
 
@@ -96,10 +104,10 @@ RETURN CASE WHEN outbox.is_built_in(type) OR (SELECT typtype FROM pg_type WHERE 
 CREATE OR REPLACE FUNCTION outbox.table_sql(target regclass) RETURNS text LANGUAGE sql STABLE
 RETURN format('%s %s AS new_row', (SELECT 'ONLY' FROM pg_class WHERE oid = target AND relkind = 'r'), target);
 
--- The FROM and WHERE for the rows with the key $3. A list's integer may be narrower than its entity's.
+-- The FROM and WHERE for the rows with a change's key. A list's integer may be narrower than its entity's.
 CREATE OR REPLACE FUNCTION outbox.lookup_sql(t outbox.tracking) RETURNS text LANGUAGE sql
 RETURN (SELECT format('%s WHERE %s', outbox.table_sql(outbox.table_with(t.table_identity)), string_agg(format(
-                   '%s::%s OPERATOR(%s.=) $3[%s]::%s', outbox.field_sql('new_row', c), format_type(base_type, -1),
+                   '%s::%s OPERATOR(%s.=) outbox_change.key[%s]::%s', outbox.field_sql('new_row', c), format_type(base_type, -1),
                    coalesce(outbox.operator_schema(base_type), 'pg_catalog'), array_position(outbox.names_in(t.rule -> 'entity_id'), name),
                    CASE WHEN base_type IN ('int2'::regtype, 'int4'::regtype) THEN 'bigint' ELSE format_type(base_type, -1) END), ' AND '))
           FROM outbox.columns_in(t, 'entity_id') AS c);
@@ -115,7 +123,7 @@ END $$;
 -- A list as a member of the payload. "rows" provides its items as new_row. A masked column does not sort them, because
 -- their order would reveal something about its values.
 CREATE OR REPLACE FUNCTION outbox.list_sql(name text, list outbox.tracking, rows text) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT format($$%L || array_to_string(ARRAY(SELECT (%s) COLLATE "C" FROM %s ORDER BY %s1), ',') || ']'$$,
+RETURN (SELECT format($$%L || array_to_string(ARRAY(SELECT (%s) COLLATE "C" FROM %s ORDER BY %s1 LIMIT outbox.max_list_items() + 1), ',') || ']'$$,
                       to_json(list_sql.name)::text || ':[',
                       CASE WHEN jsonb_exists(list.rule, 'has_objects')
                            THEN format($$'{' || %s || '}'$$, string_agg(format(
@@ -130,58 +138,77 @@ RETURN format('%s AND %s', outbox.lookup_sql(list), outbox.condition_sql('new_ro
 
 -- The list without the transaction's edits, or null if it has none.
 CREATE OR REPLACE FUNCTION outbox.previous_list_sql(name text, list outbox.tracking) RETURNS text LANGUAGE sql
-RETURN (SELECT format('CASE WHEN %L IN (SELECT list FROM unnest($6)) THEN %s END', name, outbox.list_sql(name, list, format(
+RETURN (SELECT format('CASE WHEN %L = ANY (outbox_change.edited) THEN %s END', name, outbox.list_sql(name, list, format(
                    $$(SELECT %1$s FROM %2$s
-                      UNION ALL SELECT item FROM unnest($6), generate_series(1, -sign) WHERE list = %3$L
-                      EXCEPT ALL SELECT item FROM unnest($6), generate_series(1, sign) WHERE list = %3$L) AS items (item),
+                      UNION ALL SELECT item FROM unnest(outbox_change.edits) WHERE list = %3$L AND sign < 0
+                      EXCEPT ALL SELECT item FROM unnest(outbox_change.edits) WHERE list = %3$L AND sign > 0) AS items (item),
                      LATERAL %4$s AS new_row$$,
                    outbox.texts_sql('new_row', columns), outbox.current_items_sql(list), name, outbox.typed_sql('item', columns, list))))
           FROM (SELECT ARRAY(SELECT outbox.columns_in(list, 'columns'))) AS c (columns));
 
--- One of "variant" and "enrich" as an item of a select list. Its type has no domains.
-CREATE OR REPLACE FUNCTION outbox.answer_sql(expression jsonb) RETURNS text LANGUAGE sql STABLE
-RETURN format('coalesce((%s), NULL)', outbox.expression_sql(expression, '{
-    "($1).": "outbox_new.%s", "($2).": "outbox_old.%s", "($1 IS NULL)": "($4 IS NULL)", "($2 IS NULL)": "($5 IS NULL)",
-    "(COALESCE($1, $2)).": "(CASE WHEN $4 IS NULL THEN outbox_old.%1$s ELSE outbox_new.%1$s END)",
-    "(COALESCE($2, $1)).": "(CASE WHEN $5 IS NULL THEN outbox_new.%1$s ELSE outbox_old.%1$s END)"}'));
+-- One of "variant" and "enrich" as an item of a select list, with these arrays of inputs. Its type has no domains.
+CREATE OR REPLACE FUNCTION outbox.answer_sql(expression jsonb, new_inputs text, old_inputs text) RETURNS text LANGUAGE sql STABLE
+RETURN format('coalesce((%s), NULL)', outbox.expression_sql(expression, jsonb_build_object(
+    '($1).', 'outbox_new.%s', '($2).', 'outbox_old.%s',
+    '($1 IS NULL)', format('(%s IS NULL)', new_inputs), '($2 IS NULL)', format('(%s IS NULL)', old_inputs),
+    '(COALESCE($1, $2)).', '(CASE WHEN ' || new_inputs || ' IS NULL THEN outbox_old.%1$s ELSE outbox_new.%1$s END)',
+    '(COALESCE($2, $1)).', '(CASE WHEN ' || old_inputs || ' IS NULL THEN outbox_new.%1$s ELSE outbox_old.%1$s END)')));
 
-CREATE OR REPLACE FUNCTION outbox.inputs_sql(t outbox.tracking) RETURNS text LANGUAGE sql
-RETURN format('%s AS outbox_new, %s AS outbox_old', outbox.typed_sql('$4', outbox.input_columns(t), t),
-              outbox.typed_sql('$5', outbox.input_columns(t), t));
+CREATE OR REPLACE FUNCTION outbox.inputs_sql(t outbox.tracking, new_inputs text, old_inputs text) RETURNS text LANGUAGE sql
+RETURN format('%s AS outbox_new, %s AS outbox_old', outbox.typed_sql(new_inputs, outbox.input_columns(t), t),
+              outbox.typed_sql(old_inputs, outbox.input_columns(t), t));
 
 -- The values of "variant" and "enrich" as columns, with the SQL of each. A query without rows gives its type, and runs nothing.
 CREATE OR REPLACE FUNCTION outbox.answer_columns(t outbox.tracking) RETURNS TABLE (key text, c outbox.table_column, sql text)
     LANGUAGE plpgsql AS $$
 DECLARE
-    path text;
+    expression jsonb;
     query text;
 BEGIN
-    FOR key, c.name, path, sql IN SELECT e.key, 'answer_' || ordinality, value ->> 'path', outbox.answer_sql(value)
-                                    FROM jsonb_each(t.expressions - 'condition') WITH ORDINALITY AS e LOOP
-        query := format('SELECT %s AS value FROM %s', sql, outbox.inputs_sql(t));
-        c.base_type := outbox.evaluate(coalesce(path, 'pg_catalog, pg_temp'),
-                                       format('SELECT pg_catalog.pg_typeof((%s WHERE false)) AS value', query), NULL::regtype, NULL, NULL);
+    FOR key, expression, c.name IN SELECT e.key, value, 'answer_' || ordinality
+                                     FROM jsonb_each(t.expressions - 'condition') WITH ORDINALITY AS e LOOP
+        query := format('SELECT %s AS value FROM %s', outbox.answer_sql(expression, '$1', '$2'), outbox.inputs_sql(t, '$1', '$2'));
+        c.base_type := outbox.evaluate(expression -> 'calls', format('SELECT pg_catalog.pg_typeof((%s WHERE false)) AS value', query),
+                                       NULL::regtype, NULL, NULL);
         c.conversion := outbox.conversion_of(c.base_type);
-        IF path IS NOT NULL THEN
-            sql := format('outbox.evaluate(%L, %L, NULL::%s, $4, $5)', path, query, format_type(c.base_type, -1));
-        END IF;
+        sql := CASE WHEN expression ? 'calls'
+                    THEN format('outbox.evaluate(%L, %L, NULL::%s, outbox_change.new_inputs, outbox_change.old_inputs)',
+                                expression -> 'calls', query, format_type(c.base_type, -1))
+                    ELSE outbox.answer_sql(expression, 'outbox_change.new_inputs', 'outbox_change.old_inputs') END;
         RETURN NEXT;
     END LOOP;
 END $$;
 
--- The reader's queries, by question. Each gives the fields of an outbox.reading but the first.
+-- The fields of an outbox.reading from "variant" to "lists", and the FROM item that they need.
+CREATE OR REPLACE FUNCTION outbox.answers_sql(t outbox.tracking, OUT fields text, OUT source text) LANGUAGE sql AS $$
+    SELECT format('%s, %s, ARRAY[%s]::text[]',
+                  coalesce(min(format($sql$nullif(%s::text, '')$sql$, (c).name)) FILTER (WHERE key = 'variant'), 'NULL'),
+                  coalesce(string_agg(format('%L || %s', to_json(substr(key, length('enrich.') + 1))::text || ':',
+                                             outbox.json_sql('answers', c, t.rule - 'mask')), $sql$ || ',' || $sql$)
+                               FILTER (WHERE key <> 'variant'), 'NULL'),
+                  (SELECT string_agg(outbox.list_sql(name, list, outbox.current_items_sql(list)), ', ') FROM outbox.lists_of(t))),
+           format('(SELECT %s FROM %s OFFSET 0) AS answers', string_agg(sql || ' AS ' || (c).name, ', '),
+                  outbox.inputs_sql(t, 'outbox_change.new_inputs', 'outbox_change.old_inputs'))
+      FROM outbox.answer_columns(t)
+$$;
+
+-- The reader's queries, each of which gives an outbox.reading for each change.
+--   answers  The variant, the fields of "enrich", and the lists.
+--   edits    Those, the previous lists, and the row if the change lacks it. The rule's SQL does not run for a row without an event.
+--   row      Only the row.
 CREATE OR REPLACE FUNCTION outbox.reader_queries(t outbox.tracking) RETURNS jsonb LANGUAGE sql
-RETURN jsonb_build_object(
-    'row', format('(SELECT %s FROM %s LIMIT 1), NULL::text, NULL::text, NULL::text[]', outbox.version_sql('new_row', t),
-                  CASE WHEN t.rule -> 'entity_id' = 'null' THEN outbox.table_sql(outbox.table_with(t.table_identity))
-                       ELSE outbox.lookup_sql(t) END),
-    'answers', (SELECT format('NULL::outbox.row_version, %s, %s, ARRAY[%s]::text[] FROM (SELECT %s FROM %s OFFSET 0) AS answers',
-                              coalesce(min(format($$nullif(%s::text, '')$$, (c).name)) FILTER (WHERE key = 'variant'), 'NULL::text'),
-                              coalesce(string_agg(format('%L || %s', to_json(substr(key, length('enrich.') + 1))::text || ':',
-                                                         outbox.json_sql('answers', c, t.rule - 'mask')), $$ || ',' || $$)
-                                           FILTER (WHERE key <> 'variant'), 'NULL::text'),
-                              (SELECT string_agg(outbox.list_sql(name, list, outbox.current_items_sql(list)), ', ') FROM outbox.lists_of(t)),
-                              string_agg(sql || ' AS ' || (c).name, ', '), outbox.inputs_sql(t))
-                  FROM outbox.answer_columns(t)),
-    'previous', (SELECT format('NULL::outbox.row_version, NULL::text, NULL::text, ARRAY[%s]::text[]',
-                               string_agg(outbox.previous_list_sql(name, list), ', ')) FROM outbox.lists_of(t)));
+RETURN (SELECT jsonb_strip_nulls(jsonb_build_object(
+            'answers', format('SELECT ROW(NULL, NULL, %s, NULL)::outbox.reading FROM %s, LATERAL %s', fields, changes, source),
+            'row', CASE WHEN t.rule -> 'entity_id' <> 'null'
+                        THEN format('SELECT ROW(NULL, %s, NULL, NULL, NULL, NULL)::outbox.reading FROM %s', row_sql, changes) END,
+            'edits', CASE WHEN t.lists IS NOT NULL THEN format($$
+                SELECT (SELECT ROW(NULL, version, %s, ARRAY[%s])::outbox.reading FROM %s WHERE has_event)
+                  FROM (SELECT key, edits, edited, version, data IS NOT NULL OR (version).state < 2 AS has_event,
+                               coalesce((version).inputs, new_inputs) AS new_inputs, coalesce((version).inputs, old_inputs) AS old_inputs
+                          FROM (SELECT *, CASE WHEN data IS NULL THEN %s END AS version FROM %s OFFSET 0) AS found) AS outbox_change$$,
+                fields, (SELECT string_agg(outbox.previous_list_sql(name, list), ', ') FROM outbox.lists_of(t)), source, row_sql, changes) END))
+          FROM outbox.answers_sql(t), format('(SELECT %s FROM %s LIMIT 1)', outbox.version_sql('new_row', t), outbox.lookup_sql(t)) AS row_sql,
+               -- unnest() in FROM would prepare all fields of a change.
+               concat('(SELECT (c).key, (c).new_inputs, (c).old_inputs, (c).data, (c).edits, (c).edited',
+                      ' FROM (SELECT unnest($3)) AS given (c)) AS outbox_change') AS changes);
+

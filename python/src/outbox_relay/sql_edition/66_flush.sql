@@ -1,88 +1,94 @@
 -- The flush: writes the events of the staged changes, at the commit or on request (src/capture/queue/merged_events.cpp).
 
--- "counts" has the numbers of skipped inserts, updates, deletes and truncations.
-CREATE OR REPLACE FUNCTION outbox.write_uncaptured(shape jsonb, reason text, counts bigint[]) RETURNS int LANGUAGE sql AS $$
-    INSERT INTO outbox.sql_edition_event (id, event_type, entity_type, initiator_id, initiator_type, headers, payload)
-    SELECT outbox.next_id(), 'outbox.uncaptured', shape ->> 'entity', session_user, 'USER',
-           nullif(jsonb_strip_nulls(jsonb_build_object('outbox-tenants', shape -> 'tenants')), '{}'),
-           json_build_object('data', json_build_object('table', shape -> 'table', 'user', session_user, 'reason', reason,
-                                                       'inserted', counts[1], 'updated', counts[2], 'deleted', counts[3],
-                                                       'truncated', counts[4]), 'previous_attributes', '{}'::json)
-    RETURNING 1
+-- One event for each table and reason among these staged rows. Returns their number.
+CREATE OR REPLACE FUNCTION outbox.write_uncaptured(places tid[]) RETURNS bigint LANGUAGE sql AS $$
+    WITH skipped AS (
+        SELECT (shape).table_name, (shape).entity, (shape).tenants, note[1] AS reason,
+               count(*) FILTER (WHERE note[2] = 'INSERT') AS inserted, count(*) FILTER (WHERE note[2] = 'UPDATE') AS updated,
+               count(*) FILTER (WHERE note[2] = 'DELETE') AS deleted, count(*) FILTER (WHERE note[2] = 'TRUNCATE') AS truncated
+          FROM unnest(places) WITH ORDINALITY AS p (place, number) JOIN outbox.sql_edition_stage ON ctid = place
+         WHERE kind = 'skipped' GROUP BY 1, 2, 3, 4 ORDER BY min(number)
+    ), written AS (
+        INSERT INTO outbox.sql_edition_event (id, event_type, entity_type, initiator_id, initiator_type, headers, payload)
+        SELECT outbox.next_id(), 'outbox.uncaptured', entity, session_user, 'USER',
+               nullif(jsonb_strip_nulls(jsonb_build_object('outbox-tenants', tenants)), '{}'),
+               json_build_object('data', json_build_object('table', table_name, 'user', session_user, 'reason', reason, 'inserted', inserted,
+                                                           'updated', updated, 'deleted', deleted, 'truncated', truncated),
+                                 'previous_attributes', '{}'::json)
+          FROM skipped RETURNING 1)
+    SELECT count(*) FROM written
 $$;
 
-CREATE OR REPLACE FUNCTION outbox.without_place(versions outbox.row_version[], place int) RETURNS outbox.row_version[]
-    LANGUAGE sql IMMUTABLE
-RETURN versions[:place - 1] || versions[place + 1:];
-
 -- The version that one change leaves is the one that the next finds, so the two cancel each other. That holds in any order, as
--- when a nested statement fires its trigger first, or two rows swap a deferrable key.
-CREATE OR REPLACE FUNCTION outbox.net_change(changes outbox.sql_edition_stage[]) RETURNS outbox.change LANGUAGE plpgsql AS $$
+-- when a nested statement fires its trigger first, or two rows swap a deferrable key. The last old version is the latest.
+CREATE OR REPLACE FUNCTION outbox.net_versions(shape outbox.shape, old_versions outbox.row_version[], afters outbox.row_version[],
+                                               OUT before outbox.row_version, OUT after outbox.row_version, OUT latest outbox.row_version)
+    LANGUAGE plpgsql AS $$
 DECLARE
-    c outbox.change;
-    s outbox.sql_edition_stage;
     befores outbox.row_version[] := '{}';
-    afters outbox.row_version[] := '{}';
-    edits outbox.list_edit[];
     place int;
-    named text[];       -- the last initiator with an ID
 BEGIN
-    FOREACH s IN ARRAY changes LOOP
-        c.initiator := ARRAY[s.initiator_id, s.initiator_type];
-        named := CASE WHEN s.initiator_id IS NULL THEN named ELSE c.initiator END;
-        IF s.kind = 'item' THEN
-            edits := edits || s.edit;
-            CONTINUE;
-        END IF;
-        c.row_initiator := c.initiator;
-        IF (s.before).state IS NOT NULL THEN
-            c.latest := s.before;
-            place := array_position(afters, s.before);
-            IF place IS NULL THEN befores := befores || s.before; ELSE afters := outbox.without_place(afters, place); END IF;
-        END IF;
-        IF (s.after).state IS NOT NULL THEN
-            place := array_position(befores, s.after);
-            IF place IS NULL THEN afters := afters || s.after; ELSE befores := outbox.without_place(befores, place); END IF;
+    FOREACH latest IN ARRAY old_versions LOOP
+        place := array_position(afters, latest);
+        IF place IS NULL THEN
+            befores := befores || latest;
+        ELSE
+            afters := afters[:place - 1] || afters[place + 1:];
         END IF;
     END LOOP;
     -- Only in a partitioned table can two rows have one ID. In another, DDL has changed the row between two of its versions.
-    IF greatest(cardinality(befores), cardinality(afters)) > 1 AND pg_partition_root((s.shape ->> 'target')::oid) IS NOT NULL THEN
-        RAISE cardinality_violation USING MESSAGE = format('several changed rows of table %s have the same entity_id', s.shape ->> 'table'),
+    IF greatest(cardinality(befores), cardinality(afters)) > 1 AND pg_partition_root(shape.target) IS NOT NULL THEN
+        RAISE cardinality_violation USING MESSAGE = format('several changed rows of table %s have the same entity_id', shape.table_name),
             DETAIL = 'A coalescing rule cannot merge them into one event.',
             HINT = 'Make the columns of "entity_id" unique. This also happens if a row changes unseen between two of its changes.';
     END IF;
-    c.shape := s.shape;
-    c.edits := edits;
-    c.before := CASE WHEN cardinality(befores) >= cardinality(afters) THEN befores[1] END;
-    c.after := CASE WHEN cardinality(afters) >= cardinality(befores) THEN afters[cardinality(afters)] END;
-    c.latest := coalesce(c.after, c.latest);
-    c.initiator[1] := CASE WHEN named[2] = s.initiator_type THEN named[1] END;
-    RETURN c;
+    before := CASE WHEN cardinality(befores) >= cardinality(afters) THEN befores[1] END;
+    after := CASE WHEN cardinality(afters) >= cardinality(befores) THEN afters[cardinality(afters)] END;
 END $$;
 
--- The changes are superseded if the entity has further ones, which DDL has given another shape.
-CREATE OR REPLACE FUNCTION outbox.write_entity(changes outbox.sql_edition_stage[], key text[], is_superseded boolean) RETURNS int
-    LANGUAGE plpgsql AS $$
+-- The change of an entity whose row is as it was. The reader will provide the row.
+CREATE OR REPLACE FUNCTION outbox.change_of_lists(key text[], edits outbox.list_edit[], edited text[], initiator text[])
+    RETURNS outbox.change LANGUAGE sql IMMUTABLE
+RETURN (2, key, edits, edited, initiator, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL)::outbox.change;
+
+CREATE OR REPLACE FUNCTION outbox.only_change(s outbox.sql_edition_stage) RETURNS outbox.change LANGUAGE sql IMMUTABLE
+RETURN CASE s.kind WHEN 'row' THEN outbox.change_of(s.shape, s.before, s.after, s.initiator)
+                   ELSE outbox.change_of_lists((s.item).key, ARRAY[(s.item).edit], ARRAY[((s.item).edit).list], s.initiator) END;
+
+-- An update has the initiator of the entity's last change. If that names no user, it takes the last one of the same type.
+CREATE OR REPLACE FUNCTION outbox.net_change(changes outbox.sql_edition_stage[]) RETURNS outbox.change LANGUAGE plpgsql AS $$
 DECLARE
-    c outbox.change := outbox.net_change(changes);
-    unchanged outbox.reading;
+    s outbox.sql_edition_stage;
+    befores outbox.row_version[] := '{}';
+    afters outbox.row_version[] := '{}';
+    versions record;
+    edits outbox.list_edit[];
+    edited text[];
+    key text[];
+    named text[];
+    row_initiator text[];
 BEGIN
-    IF is_superseded THEN
-        c.shape := c.shape || '{"is_superseded": true}';
-    END IF;
-    IF cardinality(c.edits) > 1 THEN
-        c.edits := ARRAY(SELECT (list, item, sum(sign))::outbox.list_edit FROM unnest(c.edits) GROUP BY list, item HAVING sum(sign) <> 0);
-    END IF;
-    IF c.edits <> '{}' AND coalesce((c.before).state, (c.after).state) IS NULL THEN
-        unchanged := outbox.ask(c.shape, 'row', key);
-        IF unchanged.fault <> '' THEN
-            PERFORM outbox.skips(c.shape, 'UPDATE', unchanged.fault);
+    FOREACH s IN ARRAY changes LOOP
+        named := CASE WHEN s.initiator[1] IS NULL THEN named ELSE s.initiator END;
+        IF s.kind = 'row' THEN
+            row_initiator := s.initiator;
+            befores := array_append(befores, s.before);
+            afters := array_append(afters, s.after);
+        ELSE
+            edits := edits || (s.item).edit;
+            key := (s.item).key;
         END IF;
-        c.before := unchanged.version;
-        c.after := c.before;
-        c.latest := c.before;
+    END LOOP;
+    versions := outbox.net_versions(s.shape, array_remove(befores, NULL), array_remove(afters, NULL));
+    s.initiator[1] := CASE WHEN named[2] = s.initiator[2] THEN named[1] END;
+    edited := CASE WHEN cardinality(edits) = 1 THEN ARRAY[(edits[1]).list] END;
+    IF cardinality(edits) > 1 THEN
+        edited := nullif(ARRAY(SELECT DISTINCT list FROM unnest(edits) GROUP BY list, item HAVING sum(sign) <> 0), '{}');
     END IF;
-    RETURN outbox.write_change(c);
+    IF edited IS NOT NULL AND coalesce((versions.before).state, (versions.after).state) IS NULL THEN
+        RETURN outbox.change_of_lists(key, edits, edited, s.initiator);
+    END IF;
+    RETURN outbox.change_of(s.shape, versions.before, versions.after, s.initiator, versions.latest, row_initiator, edits, edited);
 END $$;
 
 -- Gives an event an ID after those of the changes before it. An UPDATE would read the end of the index, where all SERIALIZABLE
@@ -106,131 +112,161 @@ CREATE OR REPLACE FUNCTION outbox.most_staged() RETURNS bigint LANGUAGE sql
 RETURN pg_stat_get_xact_tuples_inserted('outbox.sql_edition_stage'::regclass)
      - pg_stat_get_xact_tuples_deleted('outbox.sql_edition_stage'::regclass);
 
--- The places of the staged rows, newest first, and the slots to lock. Only a scan finds them all if something has changed the
--- setting, such as RESET ALL. At the commit, the chain then lacks its first row. An earlier flush does not know that row.
-CREATE OR REPLACE FUNCTION outbox.staged_rows(first_row tid, OUT places tid[], OUT slots int[]) LANGUAGE plpgsql AS $$
+-- The places of the staged rows, newest first. Only a scan finds them all if something has changed the setting, such as RESET ALL.
+-- At the commit, the chain then lacks its first row. An earlier flush does not know that row.
+CREATE OR REPLACE FUNCTION outbox.staged_rows(first_row tid, OUT places tid[]) LANGUAGE plpgsql AS $$
 BEGIN
-    WITH RECURSIVE chain (place, previous, slot) AS (
-        SELECT NULL::tid, outbox.last_staged(), NULL::int
-        UNION
-        SELECT s.* FROM chain, LATERAL (
-            SELECT ctid, previous, CASE WHEN shape ? 'locks' THEN outbox.slot_of(shape ->> 'entity', entity_id) END
-              FROM outbox.sql_edition_stage WHERE ctid = chain.previous AND transaction_id = pg_current_xact_id() OFFSET 0) AS s)
-    SELECT array_agg(place), array_agg(slot) FILTER (WHERE slot IS NOT NULL) INTO places, slots FROM chain WHERE place IS NOT NULL;
+    places := ARRAY(
+        WITH RECURSIVE chain (place, previous) AS (
+            SELECT NULL::tid, outbox.last_staged()
+            UNION
+            SELECT s.* FROM chain, LATERAL (SELECT ctid, previous FROM outbox.sql_edition_stage
+                                             WHERE ctid = chain.previous AND transaction_id = pg_current_xact_id() OFFSET 0) AS s)
+        SELECT place FROM chain OFFSET 1);
     IF first_row = ANY (places) THEN
         RETURN;
-    ELSIF first_row IS NULL AND outbox.most_staged() > coalesce(cardinality(places), 0)
+    ELSIF first_row IS NULL AND outbox.most_staged() > cardinality(places)
           OR EXISTS (SELECT FROM outbox.sql_edition_stage WHERE ctid = first_row) THEN
-        SELECT array_agg(ctid ORDER BY cmin::text::bigint DESC),
-               array_agg(outbox.slot_of(shape ->> 'entity', entity_id)) FILTER (WHERE shape ? 'locks' AND entity_id IS NOT NULL)
-          INTO places, slots FROM outbox.sql_edition_stage WHERE transaction_id = pg_current_xact_id();
+        places := ARRAY(SELECT ctid FROM outbox.sql_edition_stage WHERE transaction_id = pg_current_xact_id()
+                         ORDER BY cmin::text::bigint DESC);
     END IF;
 END $$;
 
--- Returns the number of events. They are in the order of each entity's first change, and those for skipped changes come last.
--- If capture is off, it stays off until the commit.
-CREATE OR REPLACE FUNCTION outbox.write_staged(first_row tid, is_commit boolean) RETURNS bigint
-    LANGUAGE plpgsql SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
-DECLARE
-    staged record := outbox.staged_rows(first_row);
-    ignored text := set_config('outbox.staged', '', true);
-    events bigint := 0;
-    off text[];
-    g record;
+-- Orders the rows by each entity's first change, and returns the slots to lock. If DDL has come between an entity's changes, it has
+-- an event for each shape, and the first is outdated when the reader runs.
+CREATE OR REPLACE FUNCTION outbox.plan_flush(INOUT places tid[], OUT slots int[], OUT may_be_outdated boolean) LANGUAGE plpgsql AS $$
 BEGIN
-    ignored := outbox.lock_slots(staged.slots);
-    FOR g IN
-        WITH taken AS (DELETE FROM outbox.sql_edition_stage AS s USING unnest(staged.places) WITH ORDINALITY AS p (place, age)
-                        WHERE s.ctid = place RETURNING s, kind, entity_id, event, shape, reason, operation, key, age)
-        SELECT min(kind) AS kind, event, shape, reason, max(key) AS key,
-               max(age) > min(max(age)) OVER (PARTITION BY entity_id, shape ->> 'target') AS is_superseded,
-               array_agg(s ORDER BY age DESC) FILTER (WHERE entity_id IS NOT NULL) AS changes,
-               ARRAY[count(*) FILTER (WHERE operation = 'INSERT'), count(*) FILTER (WHERE operation = 'UPDATE'),
-                     count(*) FILTER (WHERE operation = 'DELETE'), count(*) FILTER (WHERE operation = 'TRUNCATE')] AS counts
-          FROM taken WHERE kind NOT IN ('wait', 'flush')
-         GROUP BY entity_id, event, shape, reason ORDER BY min(kind) = 'skipped', max(age) DESC
-    LOOP
-        off := CASE g.kind WHEN 'off' THEN ARRAY[g.reason] ELSE off END;
-        events := events + CASE g.kind WHEN 'off' THEN 0
-                                       WHEN 'event' THEN outbox.renumber(g.event)
-                                       WHEN 'skipped' THEN outbox.write_uncaptured(g.shape, g.reason, g.counts)
-                                       ELSE outbox.write_entity(g.changes, g.key, g.is_superseded) END;
+    SELECT array_agg(place ORDER BY first_age DESC, age DESC), array_agg(DISTINCT slot) FILTER (WHERE slot IS NOT NULL), bool_or(is_split)
+      INTO places, slots, may_be_outdated
+      FROM (SELECT place, age, slot, CASE WHEN entity_id IS NULL THEN age ELSE max(age) OVER entity END AS first_age,
+                   entity_id IS NOT NULL AND shape_id <> max(shape_id) OVER entity AS is_split
+              FROM unnest(places) WITH ORDINALITY AS p (place, age), LATERAL (
+                       SELECT entity_id, (shape).id AS shape_id, (shape).target,
+                              CASE WHEN (shape).locks THEN outbox.slot_of((shape).entity, entity_id) END AS slot
+                         FROM outbox.sql_edition_stage WHERE ctid = place OFFSET 0) AS s
+            WINDOW entity AS (PARTITION BY entity_id, target)) AS staged;
+END $$;
+
+-- Writes the events of these rows in their order, and returns their number. Consecutive entities of one rule form a batch. The row
+-- after the last is a missing one, which ends the last entity and batch.
+CREATE OR REPLACE FUNCTION outbox.write_in_order(places tid[], may_be_outdated boolean) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    s outbox.sql_edition_stage;
+    last outbox.sql_edition_stage;
+    earlier outbox.sql_edition_stage[];     -- rows of the last one's entity
+    c outbox.change;
+    batch outbox.change[];
+    batch_size bigint := 0;
+    has_edits boolean := false;
+    events bigint := 0;
+BEGIN
+    FOR s IN SELECT staged.* FROM unnest(places || NULL::tid) AS place
+               LEFT JOIN LATERAL (SELECT * FROM outbox.sql_edition_stage WHERE ctid = place OFFSET 0) AS staged ON true LOOP
+        IF s.entity_id = last.entity_id AND (s.shape).id = (last.shape).id THEN
+            earlier := earlier || last;
+        ELSIF last.entity_id IS NOT NULL THEN
+            IF earlier IS NULL THEN
+                c := outbox.only_change(last);
+            ELSE
+                c := outbox.net_change(earlier || last);
+                earlier := NULL;
+            END IF;
+            IF c.operation IS NOT NULL THEN
+                batch := batch || c;
+                batch_size := batch_size + coalesce(octet_length(c.data), 0) + 10000;
+                has_edits := has_edits OR c.edited IS NOT NULL AND (c.data IS NULL OR c.old_inputs IS NOT NULL);
+            END IF;
+            IF batch_size > 0 AND (s.entity_id IS NULL OR (s.shape).id <> (last.shape).id OR batch_size > 500000) THEN
+                events := events + outbox.write_changes(last.shape, batch, has_edits, may_be_outdated AND (last.shape).locks);
+                batch := NULL;
+                batch_size := 0;
+                has_edits := false;
+            END IF;
+        END IF;
+        IF s.kind = 'event' THEN
+            events := events + outbox.renumber(s.note[1]::bigint);
+        END IF;
+        last := s;
     END LOOP;
-    ignored := CASE WHEN off IS NOT NULL AND NOT is_commit THEN outbox.turn_off(off[1]) END;
     RETURN events;
 END $$;
 
--- Most transactions change one entity, and for those, the queries of write_staged() would cost more than the event.
--- Returns false, and changes nothing, for any other transaction.
-CREATE OR REPLACE FUNCTION outbox.write_only_entity(first_row tid) RETURNS boolean LANGUAGE plpgsql AS $$
+-- Returns the number of events. Those for skipped changes come last. If capture is off, it stays off until the commit.
+CREATE OR REPLACE FUNCTION outbox.write_chain(first_row tid) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    plan record := outbox.plan_flush(outbox.staged_rows(first_row));
+    off CONSTANT text[] := CASE WHEN first_row IS NULL THEN outbox.off_note() END;
+    ignored text := set_config('outbox.staged', '', true);
+    events bigint;
+BEGIN
+    ignored := outbox.lock_slots(plan.slots);
+    events := outbox.write_in_order(plan.places, plan.may_be_outdated);
+    DELETE FROM outbox.sql_edition_stage WHERE ctid = ANY (plan.places) AND kind <> 'skipped';
+    GET DIAGNOSTICS ignored := ROW_COUNT;
+    IF ignored::bigint < cardinality(plan.places) THEN
+        events := events + outbox.write_uncaptured(plan.places);
+        DELETE FROM outbox.sql_edition_stage WHERE ctid = ANY (plan.places);
+    END IF;
+    ignored := CASE WHEN off IS NOT NULL THEN outbox.turn_off(off[1]) END;
+    RETURN events;
+END $$;
+
+-- "first_row" is null before the commit. For a transaction with one change, the queries of write_chain() would cost more than the
+-- event. The plans are generic, and must suit a table that has grown since they were made, so the callers turn enable_seqscan off.
+CREATE OR REPLACE FUNCTION outbox.write_staged(first_row tid) RETURNS bigint
+    LANGUAGE plpgsql SET jit = off SET plan_cache_mode = force_generic_plan SET row_security = off AS $$
 DECLARE
     s outbox.sql_edition_stage;
-    changes outbox.sql_edition_stage[];
-    places tid[] := ARRAY[outbox.last_staged()];
-    key text[];
-    ignored text;
+    c outbox.change;
 BEGIN
-    LOOP
-        SELECT * INTO s FROM outbox.sql_edition_stage WHERE ctid = places[1] AND transaction_id = pg_current_xact_id();
-        IF s.first IS NULL THEN
-            IF s.entity_id IS NULL OR s.entity_id <> (changes[1]).entity_id OR s.shape <> (changes[1]).shape THEN
-                RETURN false;
-            END IF;
-            changes := array_prepend(s, changes);
-            key := coalesce(key, s.key);
-        END IF;
-        EXIT WHEN s.previous IS NULL OR cardinality(places) = 20;
-        places := array_prepend(s.previous, places);
-    END LOOP;
-    IF places[1] <> first_row OR s.entity_id IS NULL THEN
-        RETURN false;
+    IF first_row = outbox.last_staged() THEN
+        DELETE FROM outbox.sql_edition_stage WHERE ctid = first_row AND entity_id IS NOT NULL RETURNING * INTO s;
     END IF;
-    DELETE FROM outbox.sql_edition_stage WHERE ctid = ANY (places);
-    ignored := concat(set_config('outbox.staged', '', true),
-                      CASE WHEN s.shape ? 'locks' THEN outbox.lock_slots(ARRAY[outbox.slot_of(s.shape ->> 'entity', s.entity_id)]) END);
-    RETURN outbox.write_entity(changes, key, is_superseded => false) >= 0;
+    IF s.entity_id IS NULL THEN
+        RETURN outbox.write_chain(first_row);
+    END IF;
+    c := outbox.only_change(s);
+    RETURN CASE WHEN set_config('outbox.staged', '', true) IS NULL OR c.operation IS NULL THEN 0
+                WHEN NOT (s.shape).locks OR outbox.lock_slots(ARRAY[outbox.slot_of((s.shape).entity, s.entity_id)])
+                THEN outbox.write_changes(s.shape, ARRAY[c], s.kind = 'item', false) END;
 END $$;
 
-CREATE OR REPLACE FUNCTION outbox.write_at_commit(first_row tid) RETURNS bigint
-    LANGUAGE plpgsql SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
-BEGIN
-    RETURN CASE WHEN NOT outbox.write_only_entity(first_row) THEN outbox.write_staged(first_row, is_commit => true) END;
-END $$;
-
--- It is a trigger of the stage, because a pending one on a user's table would block ALTER TABLE.
+-- It is a trigger of our own table, because a pending one on a user's table would block ALTER TABLE.
 --
--- The first row of a chain only stages the step "flush", whose trigger is then queued behind all other deferred triggers. So the
--- locks come after those of foreign keys, and cannot deadlock with them. If a trigger fires inside another, SET CONSTRAINTS has made
--- it immediate. That must not split an entity's event, so it is deferred again.
+-- At the commit, it first only deletes the chain's row, and so is queued again, behind all other deferred triggers. The locks then
+-- come after those of foreign keys, and cannot deadlock with them. If it fires inside another trigger, SET CONSTRAINTS has made it
+-- immediate. That must not split an entity's event, so it is deferred again.
 CREATE OR REPLACE FUNCTION outbox.flush_at_commit() RETURNS trigger
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
-    step outbox.sql_edition_stage;
-    ignored text;
+    ignored bigint;
 BEGIN
-    step.first := coalesce(NEW.first, NEW.ctid);
-    step.kind := 'flush';
     IF pg_trigger_depth() > 1 THEN
         SET CONSTRAINTS outbox.flush_at_commit DEFERRED;
-        step.kind := 'wait';
-    ELSIF NEW.kind = 'flush' THEN
-        ignored := outbox.write_at_commit(NEW.first);
-        RETURN NULL;
+        IF TG_OP = 'DELETE' THEN
+            INSERT INTO outbox.sql_edition_chain VALUES (OLD.first);
+        ELSE
+            UPDATE outbox.sql_edition_chain SET first = first WHERE ctid = NEW.ctid;
+        END IF;
+    ELSIF TG_OP = 'DELETE' THEN
+        ignored := outbox.write_staged(OLD.first);
+    ELSE
+        DELETE FROM outbox.sql_edition_chain WHERE ctid = NEW.ctid;
     END IF;
-    ignored := outbox.stage(step);
     RETURN NULL;
 END $$;
 
-IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'outbox.sql_edition_stage'::regclass) THEN
-    CREATE CONSTRAINT TRIGGER flush_at_commit AFTER INSERT ON outbox.sql_edition_stage INITIALLY DEFERRED
-        FOR EACH ROW WHEN (NEW.previous IS NULL OR NEW.first IS NOT NULL) EXECUTE FUNCTION outbox.flush_at_commit();
-    ALTER TABLE outbox.sql_edition_stage ENABLE ALWAYS TRIGGER flush_at_commit;
+IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'outbox.sql_edition_chain'::regclass) THEN
+    CREATE CONSTRAINT TRIGGER flush_at_commit AFTER INSERT OR UPDATE OR DELETE ON outbox.sql_edition_chain INITIALLY DEFERRED
+        FOR EACH ROW EXECUTE FUNCTION outbox.flush_at_commit();
+    ALTER TABLE outbox.sql_edition_chain ENABLE ALWAYS TRIGGER flush_at_commit;
 END IF;
 
-CREATE OR REPLACE FUNCTION outbox.flush() RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION outbox.flush() RETURNS bigint
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 BEGIN
     RETURN CASE WHEN outbox.last_staged() IS NULL AND (outbox.most_staged() <= 0 OR pg_current_xact_id_if_assigned() IS NULL) THEN 0
-                ELSE outbox.write_staged(NULL, is_commit => false) END;
+                ELSE outbox.write_staged(NULL) END;
 END $$;
 COMMENT ON FUNCTION outbox.flush IS 'Writes the events that wait for this transaction''s commit, and returns their number.';
 
@@ -246,7 +282,7 @@ BEGIN
     IF octet_length(reason) > 1024 THEN
         RAISE invalid_parameter_value USING MESSAGE = 'reason is too long', DETAIL = 'It may have 1024 bytes.',
             HINT = 'Say in a sentence why consumers will miss changes.';
-    ELSIF (outbox.off_row()).kind IS NULL THEN
+    ELSIF outbox.off_note() IS NULL THEN
         PERFORM outbox.flush();
         PERFORM outbox.turn_off(reason);
     END IF;

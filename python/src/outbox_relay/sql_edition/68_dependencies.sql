@@ -43,15 +43,21 @@ RETURN ARRAY(SELECT to_regclass(name #>> '{}')::oid FROM jsonb_path_query(t.expr
 
 -- Whether the reader is ever asked for the tracked table's own row.
 CREATE OR REPLACE FUNCTION outbox.reads_own_row(t outbox.tracking) RETURNS boolean LANGUAGE sql STABLE
-RETURN t.lists IS NOT NULL OR jsonb_exists_all(outbox.shape_of(t), '{locks, has_key, tenants}');
+RETURN t.lists IS NOT NULL OR (SELECT locks AND (has_key OR coalesces) AND tenants IS NOT NULL FROM outbox.shape_of(t));
+
+CREATE OR REPLACE FUNCTION outbox.rival_in(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT min(outbox.rival_of(calls)) FROM (SELECT jsonb_path_query(t.expressions, '$.*.calls')
+                                                 UNION SELECT jsonb_path_query(t.lists, '$.*.expressions.*.calls')) AS c (calls));
 
 -- What of another role could run with the rule. A value's type counts if it is compared, or converted from text.
 CREATE OR REPLACE FUNCTION outbox.obstacle_of(t outbox.tracking, target regclass) RETURNS text LANGUAGE sql
 RETURN coalesce(
+    outbox.rival_in(t),
     outbox.obstacle_in('pg_class', outbox.relations_of(t) || CASE WHEN outbox.reads_own_row(t) THEN ARRAY[target::oid] END),
     outbox.obstacle_in('pg_type', ARRAY(
         SELECT type FROM unnest(t.columns)
-         WHERE name = ANY (outbox.row_columns_in(t.expressions)) OR outbox.reads_own_row(t) AND jsonb_exists(t.rule -> 'entity_id', name)
+         WHERE name IN (SELECT unnest(outbox.row_columns_in(t.expressions)))
+            OR (SELECT outbox.reads_own_row(t)) AND jsonb_exists(t.rule -> 'entity_id', name)
         UNION SELECT c.type FROM outbox.lists_of(t), unnest((list).columns) AS c WHERE c.name = ANY (outbox.used_names((list).rule))
         UNION SELECT atttypid FROM outbox.used_columns(t.expressions, target, t.columns)
                 JOIN pg_attribute ON attrelid = relation AND attnum = number)));
@@ -61,13 +67,12 @@ CREATE OR REPLACE FUNCTION outbox.check_queries(t outbox.tracking, target regcla
 DECLARE
     query text;
 BEGIN
-    PERFORM outbox.evaluate(coalesce(condition ->> 'path', 'pg_catalog, pg_temp'),
+    PERFORM outbox.evaluate(condition -> 'calls',
                             format('SELECT (SELECT true FROM (SELECT (NULL::%s).*) AS outbox_new WHERE false AND (%s)) AS value', target,
                                    outbox.expression_sql(condition, '{"": "outbox_new.%s"}')), NULL::boolean, NULL, NULL)
        FROM (VALUES (t.expressions -> 'condition')) AS c (condition) WHERE condition IS NOT NULL;
     FOR query IN SELECT value FROM jsonb_each_text(CASE WHEN outbox.has_reader(t) THEN outbox.reader_queries(t) END) LOOP
-        EXECUTE format('SELECT WHERE false AND EXISTS (SELECT %s)', query)
-          USING NULL, NULL, NULL::text[], NULL::text[], NULL::text[], NULL::outbox.list_edit[];
+        EXECUTE format('SELECT WHERE false AND EXISTS (%s)', query) USING NULL, NULL, NULL::outbox.change[];
     END LOOP;
 END $$;
 

@@ -96,24 +96,46 @@ RETURN CASE WHEN t.fault IS NOT NULL THEN format('outbox.skips(%L, %L, %L)', out
             WHEN operation = 'DELETE' THEN outbox.versions_sql(old_row, NULL, t)
             ELSE format('CASE WHEN record_image_ne(%s) THEN %s END', rows, outbox.versions_sql(old_row, new_row, t)) END;
 
+-- What follows the word IF.
 CREATE OR REPLACE FUNCTION outbox.branches_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN coalesce(
-    (SELECT string_agg(E'\n    ELSIF TG_OP = ' || quote_literal(operation) || E' THEN\n        event_type := '
-                       || outbox.call_sql(operation, 'OLD', 'NEW', 'OLD, NEW', t) || ';', '')
+    (SELECT string_agg(' TG_OP = ' || quote_literal(operation) || E' THEN\n        event_type := '
+                       || outbox.call_sql(operation, 'OLD', 'NEW', 'OLD, NEW', t) || ';', E'\n    ELSIF')
        FROM unnest('{INSERT, DELETE, UPDATE}'::text[]) AS operation),
-    format($$
-    ELSIF TG_OP = 'INSERT' THEN%1$s
+    format($$ TG_OP = 'INSERT' THEN%1$s
     ELSIF TG_OP = 'DELETE' THEN%2$s
     ELSIF (%3$s) THEN%5$s%1$s
     ELSE%4$s$$,
     outbox.event_sql('INSERT', t), outbox.event_sql('DELETE', t), outbox.is_replacement_sql('OLD', 'NEW', t),
     outbox.event_sql('UPDATE', t), outbox.event_sql('LEAVE', t)));
 
+-- Each setting costs a plain rule over 1%, so only a trigger function that may show money or an interval has those for them. If a
+-- statement has just generated that function, it still has the former settings, and its rows take the dynamic way.
+CREATE OR REPLACE FUNCTION outbox.needs_rare_settings(t outbox.tracking) RETURNS boolean LANGUAGE sql STABLE
+RETURN EXISTS (
+    SELECT FROM (SELECT t.expressions, t.columns UNION ALL SELECT (list).expressions, (list).columns FROM outbox.lists_of(t))
+                    AS tables (expressions, columns), unnest(columns)
+     WHERE (expressions -> 'condition')::text ~ 'money|interval|calls'
+        OR base_type = ANY ('{money, money[], interval, interval[]}'::regtype[]::oid[])
+        OR NOT outbox.is_built_in(base_type) AND NOT EXISTS (
+               SELECT FROM pg_type AS whole JOIN pg_type AS scalar ON scalar.oid = coalesce(nullif(whole.typelem, 0), whole.oid)
+                WHERE whole.oid = base_type AND scalar.typtype = 'e'));
+
+CREATE OR REPLACE FUNCTION outbox.rare_settings() RETURNS text LANGUAGE sql IMMUTABLE
+RETURN $$ SET lc_monetary = 'C' SET IntervalStyle = 'postgres'$$;
+
+CREATE OR REPLACE FUNCTION outbox.trigger_options(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN concat('trigger SECURITY DEFINER', CASE WHEN outbox.needs_rare_settings(t) THEN outbox.rare_settings() END);
+
 CREATE OR REPLACE FUNCTION outbox.reads_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT string_agg(format('%L::regclass', relation), ', ') FROM unnest(t.reads) AS relation);
 
 CREATE OR REPLACE FUNCTION outbox.has_same_reads_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN coalesce('outbox.cached_traits_of_reads(' || outbox.reads_sql(t) || ') = ' || quote_literal(t.traits_of_reads), 'true');
+
+CREATE OR REPLACE FUNCTION outbox.is_current_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN format('(%s%s)', outbox.has_same_reads_sql(t), CASE WHEN outbox.needs_rare_settings(t)
+    THEN $$ AND current_setting('lc_monetary') = 'C' AND current_setting('IntervalStyle') = 'postgres'$$ END);
 
 -- PL/pgSQL resolves NEW.column only when it reaches the statement, so the branches may name columns that are gone.
 -- The tracking stands in the branch of TRUNCATE, where it costs a row nothing.
@@ -132,23 +154,31 @@ BEGIN
         PERFORM E'Tracking:%3$s';
         PERFORM outbox.capture_truncate(TG_RELID, %2$L);
         RETURN NULL;
-    ELSIF TG_RELID <> %1$L AND (pg_partition_root(TG_RELID) = pg_partition_root(%1$L)) IS NOT TRUE THEN     -- restored
-        statements := outbox.current_statements(TG_RELID, %2$L, ARRAY[TG_OP]);
-        PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
-        RETURN NULL;
-    ELSIF outbox.cached_fingerprint(%1$L) || outbox.cached_traits(%1$L) <> %4$L OR NOT %7$s THEN     -- altered
-        statements := outbox.current_statements(%1$L, %2$L, '{INSERT, UPDATE, DELETE}'%8$s);
-        PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
-        RETURN NULL;
-    ELSIF outbox.may_be_off() AND outbox.skips(%9$L, TG_OP) THEN
-        RETURN NULL;%5$s
+    ELSIF TG_RELID <> %1$L THEN
+        IF (pg_partition_root(TG_RELID) = pg_partition_root(%1$L)) IS NOT TRUE THEN     -- restored
+            statements := outbox.current_statements(TG_RELID, %2$L, ARRAY[TG_OP]);
+            PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
+            RETURN NULL;
+        END IF;
+    END IF;
+    IF %4$s OR outbox.may_be_off() THEN
+        IF %4$s THEN     -- altered
+            statements := outbox.current_statements(%1$L, %2$L, '{INSERT, UPDATE, DELETE}'%7$s);
+            PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
+            RETURN NULL;
+        ELSIF outbox.skips(%8$L, TG_OP) THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    IF%5$s
     END IF;%6$s
     RETURN NULL;
 END$$, target::oid, format('outbox.%I()', t.function_name), replace(to_jsonb(t)::text, chr(39), chr(92) || 'u0027'),
-    outbox.fingerprint(target, t.columns) || outbox.traits_of(target),
+    format('(outbox.cached_fingerprint(%1$L) || outbox.cached_traits(%1$L) <> %2$L OR NOT %3$s)', target::oid,
+           outbox.fingerprint(target, t.columns) || outbox.traits_of(target), outbox.is_current_sql(t)),
     outbox.branches_sql(t),
     E'\n    PERFORM outbox.warn_of_guess(TG_RELID, ' || quote_literal(coalesce(t.fault, t.warning)) || ');',
-    outbox.has_same_reads_sql(t), ', ' || outbox.reads_sql(t), outbox.shape_of(t));
+    ', ' || outbox.reads_sql(t), outbox.shape_of(t));
 
 -- Two transactions cannot replace one function at once, so each takes this advisory lock first. Its upper half is the OID of
 -- the events' table, to stay apart from the application's locks.
@@ -156,13 +186,13 @@ CREATE OR REPLACE FUNCTION outbox.lock_key(function regprocedure) RETURNS bigint
 RETURN ('outbox.sql_edition_event'::regclass::bigint << 32) | function::bigint;
 
 -- The settings make the JSON independent of the writer's session. They do not depend on the columns, because a running
--- statement keeps those that it began with.
+-- statement keeps those that it began with. The exceptions are those of needs_rare_settings().
 CREATE OR REPLACE FUNCTION outbox.create_function(signature text, result_and_options text, body text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE format($create$
         CREATE OR REPLACE FUNCTION outbox.%s RETURNS %s LANGUAGE plpgsql
-            SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' SET DateStyle = 'ISO' SET IntervalStyle = 'postgres'
-            SET extra_float_digits = 1 SET bytea_output = 'hex' SET lc_monetary = 'C' SET quote_all_identifiers = off
+            SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' SET DateStyle = 'ISO'
+            SET extra_float_digits = 1 SET bytea_output = 'hex' SET quote_all_identifiers = off
         AS %L$create$, signature, result_and_options, body);
 END $$;
 
@@ -170,7 +200,7 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.write_function(target regclass, t outbox.tracking) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pg_advisory_xact_lock(outbox.lock_key(to_regproc('outbox.' || t.function_name)));
-    PERFORM outbox.create_function(t.function_name || '()', 'trigger SECURITY DEFINER', outbox.body_sql(target, t));
+    PERFORM outbox.create_function(t.function_name || '()', outbox.trigger_options(t), outbox.body_sql(target, t));
     PERFORM outbox.write_siblings(target, t);
 END $$;
 
@@ -195,7 +225,7 @@ BEGIN
     IF was IS NULL THEN
         PERFORM outbox.report_lost_rule(outbox.tracked_ancestor(changed, was));
     END IF;
-    RETURN (SELECT jsonb_object_agg(operation, jsonb_build_object('warning', coalesce(t.fault, t.warning), 'shape', outbox.shape_of(t),
+    RETURN (SELECT jsonb_object_agg(operation, jsonb_build_object('warning', coalesce(t.fault, t.warning), 'shape', outbox.shape_of(t)::text,
                                                                   'operation', operation) || CASE
                        WHEN call IS NOT NULL THEN jsonb_build_object('call', format('SELECT %s FROM %s', call, outbox.rows_sql(operation)))
                        WHEN operation <> 'UPDATE' THEN outbox.dynamic_event(operation, t)
@@ -284,9 +314,10 @@ END $$;
 
 -- The writer's lock on the table keeps its columns and its rule as they are.
 CREATE OR REPLACE FUNCTION outbox.capture_dynamically(changed regclass, function regprocedure, statements jsonb,
-                                                      old_row anyelement, new_row anyelement) RETURNS void LANGUAGE plpgsql AS $$
+                                                      old_row anyelement, new_row anyelement) RETURNS void
+    LANGUAGE plpgsql SET lc_monetary = 'C' SET IntervalStyle = 'postgres' AS $$
 BEGIN
-    IF outbox.may_be_off() AND outbox.skips(statements -> 'shape', statements ->> 'operation') THEN
+    IF outbox.may_be_off() AND outbox.skips((statements ->> 'shape')::outbox.shape, statements ->> 'operation') THEN
         NULL;
     ELSIF statements ? 'call' THEN
         EXECUTE statements ->> 'call' USING old_row, new_row;

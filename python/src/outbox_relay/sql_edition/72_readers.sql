@@ -35,13 +35,24 @@ BEGIN
               FROM outbox.lists_of(t));
 END $$;
 
-CREATE OR REPLACE FUNCTION outbox.read_dynamically(queries jsonb, question text, key text[], new_inputs text[], old_inputs text[],
-                                                   edits outbox.list_edit[], OUT r outbox.reading) LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.with_fault(fault text) RETURNS outbox.reading[] LANGUAGE sql IMMUTABLE
+RETURN ARRAY[(fault, NULL, NULL, NULL, NULL, NULL)::outbox.reading];
+
+-- A change has its inputs as text, which the type of their column may no longer accept. The rule has another shape then.
+CREATE OR REPLACE FUNCTION outbox.read_dynamically(queries jsonb, question text, target oid, changes outbox.change[], shape_id bigint,
+                                                   OUT readings outbox.reading[])
+    LANGUAGE plpgsql SET lc_monetary = 'C' SET IntervalStyle = 'postgres' AS $$
 BEGIN
-    r.fault := queries ->> 'fault';
-    IF r.fault IS NULL THEN
-        EXECUTE format('SELECT NULL, %s', queries ->> question) INTO r USING NULL, NULL, key, new_inputs, old_inputs, edits;
+    IF queries ? 'fault' THEN
+        readings := outbox.with_fault(queries ->> 'fault');
+    ELSE
+        EXECUTE format('SELECT ARRAY(%s)', queries ->> question) INTO readings USING NULL, NULL, changes;
     END IF;
+EXCEPTION WHEN data_exception THEN
+    IF shape_id = (outbox.shape_of(outbox.tracking_of(target))).id THEN
+        RAISE;
+    END IF;
+    readings := outbox.with_fault('a column got another type after the write');
 END $$;
 
 -- A table that was rewritten looks empty to an older snapshot.
@@ -57,26 +68,26 @@ CREATE OR REPLACE FUNCTION outbox.reader_body_sql(target regclass, t outbox.trac
 RETURN format($$
 #variable_conflict use_column
 DECLARE
-    r outbox.reading;
+    readings outbox.reading[];
 BEGIN
-    IF $2 <> %1$L::regclass THEN
-        RETURN outbox.read_dynamically(outbox.current_queries(%2$L, $2, $2), $1, $3, $4, $5, $6);
+    IF $2 <> %1$L::oid THEN
+        RETURN outbox.read_dynamically(outbox.current_queries(%2$L, $2, $2), $1, $2, $3, $4);
     END IF;
     BEGIN%4$s
-    EXCEPTION WHEN syntax_error_or_access_rule_violation THEN
+    EXCEPTION WHEN syntax_error_or_access_rule_violation OR data_exception THEN
         NULL;
     END;
-    IF r.fault IS NULL THEN
-        r := outbox.read_dynamically(outbox.current_queries(%2$L, %1$L, %3$s), $1, $3, $4, $5, $6);
+    IF readings IS NULL THEN
+        readings := outbox.read_dynamically(outbox.current_queries(%2$L, %1$L, %3$s), $1, $2, $3, $4);
     END IF;
     IF current_setting('transaction_isolation') <> 'read committed' THEN
         PERFORM outbox.require_unrewritten(ARRAY[%3$s]);
     END IF;
-    RETURN r;
+    RETURN readings;
 END$$, target::oid, format('outbox.%I()', t.function_name), outbox.reads_sql(t), (
     SELECT string_agg(format($$
         IF $1 = %L THEN
-            SELECT '', %s WHERE %s INTO r;
+            SELECT ARRAY(%s) WHERE %s INTO readings;
         END IF;$$, key, value, outbox.has_same_reads_sql(t)), '')
       FROM jsonb_each_text(CASE WHEN t.fault IS NULL THEN outbox.reader_queries(t) END)));
 
@@ -104,7 +115,8 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.capture_list_dynamically(function text, statements jsonb, operation text, old_row anyelement,
-                                                           new_row anyelement) RETURNS void LANGUAGE plpgsql SET row_security = off AS $$
+                                                           new_row anyelement) RETURNS void
+    LANGUAGE plpgsql SET row_security = off SET lc_monetary = 'C' SET IntervalStyle = 'postgres' AS $$
 BEGIN
     IF statements IS NULL THEN
         RETURN;     -- the tracked table was dropped
@@ -131,23 +143,24 @@ BEGIN
         PERFORM outbox.capture_list_dynamically(%1$L, statements -> TG_ARGV[0], TG_OP, OLD, NEW);%5$s
     END IF;
     RETURN NULL;
-END$$, format('outbox.%I()', t.function_name), outbox.reads_sql(t), outbox.has_same_reads_sql(t), t.reads, (
+END$$, format('outbox.%I()', t.function_name), outbox.reads_sql(t), outbox.is_current_sql(t), t.reads, (
     SELECT string_agg(format($$
     ELSIF TG_ARGV[0] = %L AND TG_OP = %L THEN
         ignored := %s;$$, name, operation, outbox.list_statement(operation, 'OLD', 'NEW', name, list, t)), '')
       FROM outbox.lists_of(t), unnest('{INSERT, DELETE, UPDATE}'::text[]) AS operation));
 
--- The reader has generic plans, which must suit a table that has grown since they were made.
+-- Changing a locale is slow, and matters only to the functions that format or parse values.
 CREATE OR REPLACE FUNCTION outbox.write_siblings(target regclass, t outbox.tracking) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF outbox.has_reader(t) THEN
-        PERFORM outbox.create_function(
-            outbox.sibling_of(t.function_name, 'read') || '(text, regclass, text[], text[], text[], outbox.list_edit[])',
-            $sql$outbox.reading SET lc_numeric = 'C' SET lc_time = 'C' SET row_security = off SET enable_seqscan = off SET jit = off
-                 SET plan_cache_mode = force_generic_plan$sql$, outbox.reader_body_sql(target, t));
+        PERFORM outbox.create_function(outbox.sibling_of(t.function_name, 'read') || '(text, oid, outbox.change[], bigint)', concat(
+            'outbox.reading[]', CASE WHEN t.rule -> 'enrich' <> 'null' OR outbox.needs_rare_settings(t) THEN outbox.rare_settings() END,
+            CASE WHEN t.expressions::text ~ 'calls|to_(char|number|date|timestamp)'
+                                          OR EXISTS (SELECT FROM pg_class WHERE oid = ANY (t.reads) AND relkind = 'v')
+                                     THEN $sql$ SET lc_numeric = 'C' SET lc_time = 'C'$sql$ END), outbox.reader_body_sql(target, t));
     END IF;
     IF t.lists IS NOT NULL THEN
-        PERFORM outbox.create_function(outbox.sibling_of(t.function_name, 'lists') || '()', 'trigger SECURITY DEFINER',
+        PERFORM outbox.create_function(outbox.sibling_of(t.function_name, 'lists') || '()', outbox.trigger_options(t),
                                        outbox.lists_body_sql(t));
     END IF;
 END $$;

@@ -253,6 +253,8 @@ BEGIN
     ELSIF jsonb_typeof(given) <> 'object' THEN
         RAISE invalid_parameter_value USING MESSAGE = 'a rule must be a JSON object',
             HINT = 'An example is {"exclude": ["secret"]}.';
+    ELSIF EXISTS (SELECT FROM jsonb_path_query(given, 'strict $.**') OFFSET 10000) OR outbox.is_longer(given, 8 * 1024 * 1024) THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'the rule has more than 10000 values or 8 MB', HINT = 'Shorten its lists.';
     END IF;
     PERFORM outbox.check_target(target), outbox.check_privileges(target), outbox.refuse_other_triggers(target), outbox.flush();
     IF outbox.function_of(target) IS NULL THEN

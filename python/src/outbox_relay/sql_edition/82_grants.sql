@@ -6,7 +6,7 @@ DECLARE
         "application": ["EXECUTE ON FUNCTION outbox.emit, outbox.schedule, outbox.unschedule", "SELECT ON outbox.lastval"],
         "testing": ["EXECUTE ON FUNCTION outbox.flush", "SELECT ON outbox.event"],
         "backup": ["SELECT ON outbox.sql_edition_event, outbox.sql_edition_kept, outbox.sql_edition_backfill",
-                   "SELECT ON outbox.sql_edition_stage, outbox.sql_edition_lock, outbox.sql_edition_salt",
+                   "SELECT ON outbox.sql_edition_stage, outbox.sql_edition_chain, outbox.sql_edition_lock, outbox.sql_edition_salt",
                    "SELECT ON outbox.sql_edition_event_id_seq, outbox.lastval"],
         "pull": ["SELECT, DELETE ON outbox.sql_edition_event, outbox.sql_edition_kept", "SELECT ON outbox.sql_edition_event_id_seq",
                  "EXECUTE ON FUNCTION outbox.keep_events, outbox.capture_problems"],

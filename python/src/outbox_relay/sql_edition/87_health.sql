@@ -3,11 +3,11 @@
 -- They write nothing, so they also run on a standby. Their results name tables and columns, but never a row's values.
 
 -- The rules whose staged changes have committed without a flush. A standby cannot read an unlogged table.
-CREATE OR REPLACE FUNCTION outbox.staged_orphans() RETURNS SETOF jsonb LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.staged_orphans() RETURNS SETOF regclass LANGUAGE plpgsql AS $$
 BEGIN
     IF NOT pg_is_in_recovery() THEN
-        RETURN QUERY SELECT DISTINCT shape FROM outbox.sql_edition_stage
-                      WHERE shape IS NOT NULL AND transaction_id IS DISTINCT FROM pg_current_xact_id_if_assigned();
+        RETURN QUERY SELECT DISTINCT (shape).target::regclass FROM outbox.sql_edition_stage
+                      WHERE (shape).target IS NOT NULL AND transaction_id IS DISTINCT FROM pg_current_xact_id_if_assigned();
     END IF;
 END $$;
 
@@ -50,7 +50,8 @@ CREATE OR REPLACE FUNCTION outbox.capture_problems() RETURNS TABLE (severity tex
         SELECT 'failing', 'capture disabled', target, 'its rule has neither a key nor a column left' FROM rules
          WHERE CASE WHEN (t).rule -> 'entity_id' = 'null' THEN NOT EXISTS (SELECT FROM outbox.published_columns(t)) END
         UNION
-        SELECT 'failing', 'capture disabled', target, 'its rule cannot run: ' || (t).fault FROM rules WHERE (t).fault IS NOT NULL
+        SELECT 'failing', 'capture disabled', target, 'its rule cannot run: ' || fault
+          FROM rules, coalesce((t).fault, outbox.rival_in(t)) AS fault WHERE fault IS NOT NULL
         UNION
         SELECT CASE WHEN mode IS NULL THEN 'failing' ELSE 'degraded' END, 'capture disabled', target,
                format('a trigger of its list in table %s is %s', items, CASE WHEN mode IS NULL THEN 'missing' ELSE 'disabled' END)
@@ -64,9 +65,9 @@ CREATE OR REPLACE FUNCTION outbox.capture_problems() RETURNS TABLE (severity tex
           FROM rules, outbox.lists_of(t), unnest((list).table_names) AS former
          WHERE outbox.relation_named(former) <> outbox.table_of_list(name, list)
         UNION
-        SELECT DISTINCT 'failing', 'capture disabled', (shape ->> 'target')::oid::regclass,
+        SELECT 'failing', 'capture disabled', target,
                'a writer has changed the setting outbox.staged, so some of its changes have made no events'
-          FROM outbox.staged_orphans() AS shape
+          FROM outbox.staged_orphans() AS target
         UNION
         SELECT 'degraded', 'rule needs review', target, 'there is no salt, so the mask sha256 redacts its values'
           FROM rules WHERE outbox.lacks_salt((t).rule)

@@ -75,7 +75,8 @@ BEGIN
     event_type := outbox.event_type_sql('INSERT', NULL, 'new_row', t);
     EXECUTE 'SELECT count(*) FROM ' || locked;
     EXECUTE CASE WHEN outbox.has_reader(t)
-                 THEN format($sql$SELECT count(outbox.lock_and_write((%L, NULL, %s, NULL, NULL, NULL, ARRAY[%s, 'USER'], $1))) FROM %s$sql$,
+                 THEN format($sql$SELECT count(outbox.lock_and_write(%1$L, outbox.change_of(%1$L, NULL, %2$s, ARRAY[%3$s, 'USER']), $1))
+                                    FROM %4$s$sql$,
                              outbox.shape_of(t), outbox.version_sql('new_row', t), outbox.initiator_id_sql('new_row', t), locked)
                  ELSE format('%s WHERE %s IS NOT NULL',
                              outbox.insert_from_sql('INSERT', NULL, 'new_row', locked, 'id, event_type, headers',

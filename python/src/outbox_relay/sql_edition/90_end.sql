@@ -5,6 +5,15 @@ EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(oid::regprocedure::text,
                  OR (proname, pronargs) IN (('advise', 3), ('exposed_columns', 2), ('open_for_backfill', 1), ('backfill_whole', 2),
                                             ('backfill_chunk', 2), ('backfill_loop_hint', 1))));
 
+-- Security advisors, such as Supabase's, report each function without a search_path. All helpers inherit a safe one, so this only
+-- quiets them. It leaves out those that run for each event, because a setting costs each call, and prevents inlining.
+EXECUTE (SELECT coalesce(string_agg(format('ALTER FUNCTION %s SET search_path = pg_catalog, pg_temp', oid::regprocedure), ';'), '')
+           FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND NOT EXISTS (SELECT FROM unnest(proconfig) AS s WHERE s ^@ 'search_path=')
+            AND proname <> ALL ('{ask, capture_items, capture_versions, change_of, change_of_lists, check_event_type, checked_headers,
+                                  difference, event_type_of, fitted, is_anonymous, last_staged, lock_slots, max_event_size, max_list_items,
+                                  may_be_off, member_of, net_change, net_versions, new_event_id, next_id, only_change, other_tenants,
+                                  parse_array, payload_of, slot_of, stage, unquoted, write_changes}'));
+
 -- Only new objects lose their privileges, so an update keeps what administrators have granted.
 PERFORM outbox.revoke_defaults(format('FUNCTION %s', oid::regprocedure), proacl)
    FROM pg_proc WHERE pronamespace = to_regnamespace('outbox') AND oid <> ALL (older_functions);
@@ -28,7 +37,8 @@ END IF;
 IF 'outbox.sql_edition_salt'::regclass <> ALL (older_relations) THEN
     -- Only the purpose "backup" reads the backfills. An update from 1.5 has granted that to pullers too, which must not see the salt.
     EXECUTE (SELECT coalesce(string_agg(format(
-                        'GRANT SELECT ON outbox.sql_edition_stage, outbox.sql_edition_lock, outbox.sql_edition_salt TO %s',
+                        'GRANT SELECT ON outbox.sql_edition_stage, outbox.sql_edition_chain, outbox.sql_edition_lock, '
+                        || 'outbox.sql_edition_salt TO %s',
                         grantee::regrole), ';'), '')
                FROM pg_class, aclexplode(relacl)
               WHERE oid = 'outbox.sql_edition_backfill'::regclass AND privilege_type = 'SELECT' AND grantee <> 0
