@@ -296,10 +296,13 @@ BEGIN
         'outbox-former-payload', '{"data":{' || identity || '},"previous_attributes":{}}'));
 END $$;
 
+CREATE OR REPLACE FUNCTION outbox.object_members_sql(source text, columns outbox.table_column[], rule jsonb) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT coalesce(string_agg(format('%L || %s', to_json(name)::text || ':', outbox.json_sql(source, c, rule)), $$ || ',' || $$), $$''$$)
+          FROM unnest(columns) AS c);
+
 -- The members of a row's key.
 CREATE OR REPLACE FUNCTION outbox.identity_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT coalesce(string_agg(format('%L || %s', to_json(name)::text || ':', outbox.json_sql(source, c, t.rule)), $$ || ',' || $$), $$''$$)
-          FROM outbox.columns_in(t, 'entity_id') AS c);
+RETURN outbox.object_members_sql(source, ARRAY(SELECT outbox.columns_in(t, 'entity_id')), t.rule);
 
 CREATE OR REPLACE FUNCTION outbox.removal_sql(old_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN format('outbox.removal_headers(%s, %s, %s, %s, %s, %s)', outbox.type_sql(t.rule, 'DELETE'),

@@ -121,16 +121,20 @@ EXCEPTION WHEN undefined_function THEN
 END $$;
 
 -- A list as a member of the payload. "rows" provides its items as new_row. A masked column does not sort them, because
--- their order would reveal something about its values.
+-- their order would reveal something about its values. An array of plain values costs less than joining their JSON.
 CREATE OR REPLACE FUNCTION outbox.list_sql(name text, list outbox.tracking, rows text) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT format($$%L || array_to_string(ARRAY(SELECT (%s) COLLATE "C" FROM %s ORDER BY %s1 LIMIT outbox.max_list_items() + 1), ',') || ']'$$,
-                      to_json(list_sql.name)::text || ':[',
-                      CASE WHEN jsonb_exists(list.rule, 'has_objects')
-                           THEN format($$'{' || %s || '}'$$, string_agg(format(
-                                    '%L || %s', to_json(c.name)::text || ':', outbox.json_sql('new_row', c, list.rule)), $$ || ',' || $$))
-                           ELSE min(outbox.json_sql('new_row', c, list.rule)) END, rows,
-                      string_agg(outbox.field_sql('new_row', c) || ', ', '')
-                          FILTER (WHERE NOT jsonb_exists(list.rule -> 'mask', c.name) AND outbox.is_sortable(base_type)))
+RETURN (SELECT CASE WHEN NOT jsonb_exists(list.rule, 'has_objects')
+                         AND bool_and(outbox.casts_plainly(c) AND outbox.shown_sql('new_row', c, list.rule) = outbox.field_sql('new_row', c))
+                    THEN format('concat(%L, to_json(ARRAY(SELECT %s::%s FROM %s ORDER BY 1 LIMIT outbox.max_list_items() + 1)))',
+                                to_json(list_sql.name)::text || ':', min(outbox.field_sql('new_row', c)), min(format_type(base_type, -1)), rows)
+                    ELSE format($$%L || array_to_string(ARRAY(SELECT (%s) COLLATE "C" FROM %s ORDER BY %s1
+                                                               LIMIT outbox.max_list_items() + 1), ',') || ']'$$,
+                                to_json(list_sql.name)::text || ':[',
+                                CASE WHEN jsonb_exists(list.rule, 'has_objects')
+                                     THEN format($$'{' || %s || '}'$$, outbox.object_members_sql('new_row', array_agg(c), list.rule))
+                                     ELSE min(outbox.json_sql('new_row', c, list.rule)) END, rows,
+                                string_agg(outbox.field_sql('new_row', c) || ', ', '')
+                                    FILTER (WHERE NOT jsonb_exists(list.rule -> 'mask', c.name) AND outbox.is_sortable(base_type))) END
           FROM outbox.columns_in(list, 'columns') AS c);
 
 CREATE OR REPLACE FUNCTION outbox.current_items_sql(list outbox.tracking) RETURNS text LANGUAGE sql
