@@ -78,6 +78,7 @@ def plane_instructions(pg: Postgres, capture: str) -> dict[str, float]:
         once = count_issues(pg, statements, first, transactions, rows)
         twice = count_issues(pg, statements, first + transactions * rows, 2 * transactions, rows)
         totals[case] = (twice - once) / (transactions * rows)
+    totals["Connect, and update an issue"] = count_issues(pg, [UPDATE], 0, 1, 1)
     return totals
 
 

@@ -108,6 +108,8 @@ class RandomTable:
         ])
         for step, *arguments in steps:
             step(*arguments)
+        if steps[0] == (self._show_names,):
+            self._show_names()
 
     def _show_names(self):
         """A documented difference: the SQL edition knows only the names that a committed write has seen."""

@@ -166,29 +166,58 @@ RETURN format('%s/%s', (pg_control_system()).system_identifier, target::oid);
 CREATE OR REPLACE FUNCTION outbox.digest(value text) RETURNS text LANGUAGE sql STABLE
 RETURN encode(sha256(convert_to(value, getdatabaseencoding())), 'hex');
 
--- Trigger functions store this value, also those that an update cannot rewrite, so its formula must stay.
-CREATE OR REPLACE FUNCTION outbox.fingerprint(target regclass, columns outbox.table_column[]) RETURNS text LANGUAGE sql
-RETURN outbox.digest(outbox.identity_of(target) || columns::text);
+-- All that a generated function assumes about these tables. For a rule that reads tables, that includes who may, and their
+-- partitions. It is 'outdated' if the snapshot lacks a change, so that the function then takes the dynamic way.
+--
+-- Each new session pays for this, and many applications connect for each request. So it is one plain query.
+CREATE OR REPLACE FUNCTION outbox.traits_of(relations oid[], is_read boolean) RETURNS text LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+    traits text := (pg_control_system()).system_identifier;
+    relation oid;
+    r record;
+BEGIN
+    FOREACH relation IN ARRAY relations LOOP
+        FOR r IN SELECT tableoid, xmax, ctid, concat(oid::regclass, ROW(oid, relispartition),
+                                                     CASE WHEN is_read THEN ROW(relowner, relacl, relrowsecurity, relforcerowsecurity) END)
+                   FROM pg_class WHERE oid = relation
+                 UNION ALL
+                 SELECT tableoid, xmax, ctid, concat(ROW(attnum, attname, atttypid, attnotnull, attgenerated, attoptions),
+                                                     CASE WHEN atttypid >= 10000 THEN outbox.traits_of_type(atttypid) END)
+                   FROM pg_attribute WHERE attrelid = relation AND attnum > 0
+                 UNION ALL SELECT tableoid, xmax, ctid, concat(adnum, adbin) FROM pg_attrdef WHERE adrelid = relation
+                 UNION ALL SELECT tableoid, xmax, ctid, concat(indkey, indimmediate) FROM pg_index
+                            WHERE indrelid = relation AND indisunique AND indisvalid
+                 UNION ALL SELECT tableoid, xmax, ctid, inhrelid::text FROM pg_inherits WHERE inhparent = relation AND is_read
+                 ORDER BY 1, 4 LOOP
+            IF r.xmax <> 0 THEN
+                IF outbox.is_outdated(r.tableoid::regclass::text, r.xmax, r.ctid) THEN
+                    RETURN 'outdated';
+                END IF;
+            END IF;
+            traits := traits || r.concat;
+        END LOOP;
+    END LOOP;
+    RETURN outbox.digest(traits);
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.traits_of_type(type oid) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN (SELECT concat(oid::regtype, typdefault, outbox.conversion_of(coalesce(nullif(typbasetype, 0), oid)),
+                          ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = type ORDER BY 1)) FROM pg_type WHERE oid = type);
+END $$;
 
 -- IMMUTABLE is untrue on purpose, and stands in for event triggers, which need a superuser. The planner replaces a call with
 -- its result, and a plan with a regclass constant is discarded when that table is altered. So a session runs this once,
--- and again after each ALTER TABLE.
-CREATE OR REPLACE FUNCTION outbox.cached_fingerprint(target regclass) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+-- and again after each ALTER TABLE. Each table must be a constant of its own.
+CREATE OR REPLACE FUNCTION outbox.has_traits(traits text, is_read boolean, VARIADIC relations regclass[]) RETURNS boolean
+    LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-    RETURN outbox.fingerprint(target, outbox.columns_of(target));
+    RETURN traits <> 'outdated' AND traits = outbox.traits_of(relations::oid[], is_read);
 END $$;
 
--- What else a trigger function depends on: the table's name, the inputs of generated columns, and unique keys.
-CREATE OR REPLACE FUNCTION outbox.traits_of(target regclass) RETURNS text LANGUAGE sql
-RETURN outbox.digest(concat(
-    outbox.name_of(target),
-    (SELECT string_agg(adbin::text, '' ORDER BY adnum) FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum
-      WHERE adrelid = target AND attgenerated = 's'),
-    (SELECT string_agg(indkey::text, ',' ORDER BY indkey::text) FROM pg_index
-      WHERE indrelid = target AND indisunique AND indimmediate AND indisvalid)));
-
-CREATE OR REPLACE FUNCTION outbox.cached_traits(target regclass) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+-- A trigger function of version 1.6 calls this, and an update may lack the privileges to rewrite it.
+CREATE OR REPLACE FUNCTION outbox.cached_fingerprint(target regclass) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-    RETURN outbox.traits_of(target);
+    RETURN outbox.digest(outbox.identity_of(target) || outbox.columns_of(target)::text);
 END $$;
 

@@ -323,24 +323,6 @@ CREATE OR REPLACE FUNCTION outbox.used_columns(expressions jsonb, target regclas
       FROM jsonb_path_query(expressions, '$.*.relations.*') AS r, jsonb_each(r -> 'columns')
 $$;
 
--- What a rule's SQL assumes about the tables that it reads. The names come from the catalog cache, as in columns_of().
-CREATE OR REPLACE FUNCTION outbox.traits_of_reads(relations regclass[]) RETURNS text LANGUAGE sql
-RETURN (SELECT outbox.digest(string_agg(concat(
-                   outbox.identity_of(relation), outbox.name_of(relation),
-                   (SELECT (relowner, relacl, relrowsecurity, relforcerowsecurity) FROM pg_class WHERE oid = relation),
-                   ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = relation ORDER BY 1),
-                   ARRAY(SELECT concat((pg_identify_object_as_address('pg_class'::regclass, relation, attnum)).object_names[3],
-                                       ' ', atttypid, format_type(atttypid, NULL), attoptions,
-                                       ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = atttypid ORDER BY oid))
-                           FROM pg_attribute WHERE attrelid = relation AND attnum > 0 ORDER BY attnum)), ',' ORDER BY relation))
-          FROM unnest(relations) AS relation);
-
--- IMMUTABLE as cached_fingerprint() is. Each relation must be a constant of its own.
-CREATE OR REPLACE FUNCTION outbox.cached_traits_of_reads(VARIADIC relations regclass[]) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
-BEGIN
-    RETURN outbox.traits_of_reads(relations);
-END $$;
-
 -- A list's table: a name without quotes in the tracked table's schema, or a name as in SQL.
 CREATE OR REPLACE FUNCTION outbox.table_named(name text, target regclass) RETURNS regclass LANGUAGE sql STABLE
 RETURN to_regclass(CASE WHEN name !~ '[."]' THEN format('%I.%I', (outbox.name_of(target))[1], name)

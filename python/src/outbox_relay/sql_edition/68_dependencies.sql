@@ -110,7 +110,7 @@ BEGIN
     IF t.expressions IS NOT NULL OR t.lists IS NOT NULL THEN
         t.reads := ARRAY(SELECT object FROM outbox.reached_objects(array_fill('pg_class'::regclass, ARRAY[cardinality(named)]), named)
                           WHERE class = 'pg_class'::regclass UNION SELECT target ORDER BY 1);
-        t.traits_of_reads := outbox.traits_of_reads(t.reads);
+        t.traits_of_reads := outbox.traits_of(t.reads, is_read => true);
     END IF;
     RETURN t;
 END $$;
@@ -142,7 +142,7 @@ RETURN ARRAY(SELECT jsonb_object_keys(nullif(rule -> key, 'null')) FROM unnest('
 CREATE OR REPLACE FUNCTION outbox.with_followed_dependencies(t outbox.tracking, target regclass, current_names jsonb, is_copy boolean)
     RETURNS outbox.tracking LANGUAGE plpgsql AS $$
 DECLARE
-    former_reads CONSTANT regclass[] := t.reads;
+    former_reads CONSTANT oid[] := coalesce(t.reads, '{}');
     former_traits text;
     namesakes text[];
     l record;
@@ -150,7 +150,7 @@ BEGIN
     IF jsonb_strip_nulls(t.rule) ?| '{condition, variant, enrich, lists}' IS NOT TRUE AND NOT outbox.coalesces(t.rule) THEN
         RETURN t;
     END IF;
-    former_traits := outbox.traits_of_reads(former_reads);
+    former_traits := outbox.traits_of(former_reads, is_read => true);
     namesakes := ARRAY(SELECT name FROM outbox.published_columns(t) WHERE name = ANY (outbox.added_members(t.rule)));
     IF namesakes <> '{}' THEN
         t.rule := outbox.hiding(t.rule, namesakes);
@@ -169,7 +169,7 @@ BEGIN
     t := outbox.with_reads(t, target);
     t.fault := outbox.fault_of(t, target);
     -- Nothing has locked the other tables. If one was altered meanwhile, the next write must look again.
-    IF former_traits <> outbox.traits_of_reads(former_reads) THEN
+    IF former_traits <> outbox.traits_of(former_reads, is_read => true) THEN
         t.traits_of_reads := 'outdated';
     END IF;
     RETURN t;

@@ -130,11 +130,14 @@ RETURN concat('trigger SECURITY DEFINER', CASE WHEN outbox.needs_rare_settings(t
 CREATE OR REPLACE FUNCTION outbox.reads_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT string_agg(format('%L::regclass', relation), ', ') FROM unnest(t.reads) AS relation);
 
-CREATE OR REPLACE FUNCTION outbox.has_same_reads_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN coalesce('outbox.cached_traits_of_reads(' || outbox.reads_sql(t) || ') = ' || quote_literal(t.traits_of_reads), 'true');
+-- The tracked table is one of the reads. A rule without any has it locked while its function is written.
+CREATE OR REPLACE FUNCTION outbox.has_traits_sql(t outbox.tracking) RETURNS text LANGUAGE sql
+RETURN CASE WHEN t.reads IS NOT NULL THEN format('outbox.has_traits(%L, true, %s)', t.traits_of_reads, outbox.reads_sql(t))
+            ELSE (SELECT format('outbox.has_traits(%L, false, %L::regclass)', outbox.traits_of(ARRAY[target], is_read => false), target)
+                    FROM CAST(split_part(t.table_identity, '/', 2) AS oid) AS target) END;
 
-CREATE OR REPLACE FUNCTION outbox.is_current_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN format('(%s%s)', outbox.has_same_reads_sql(t), CASE WHEN outbox.needs_rare_settings(t)
+CREATE OR REPLACE FUNCTION outbox.is_current_sql(t outbox.tracking) RETURNS text LANGUAGE sql
+RETURN format('(%s%s)', outbox.has_traits_sql(t), CASE WHEN outbox.needs_rare_settings(t)
     THEN $$ AND current_setting('lc_monetary') = 'C' AND current_setting('IntervalStyle') = 'postgres'$$ END);
 
 -- PL/pgSQL resolves NEW.column only when it reaches the statement, so the branches may name columns that are gone.
@@ -161,8 +164,8 @@ BEGIN
             RETURN NULL;
         END IF;
     END IF;
-    IF %4$s OR outbox.may_be_off() THEN
-        IF %4$s THEN     -- altered
+    IF NOT %4$s OR outbox.may_be_off() THEN
+        IF NOT %4$s THEN     -- altered
             statements := outbox.current_statements(%1$L, %2$L, '{INSERT, UPDATE, DELETE}'%7$s);
             PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
             RETURN NULL;
@@ -174,8 +177,7 @@ BEGIN
     END IF;%6$s
     RETURN NULL;
 END$$, target::oid, format('outbox.%I()', t.function_name), replace(to_jsonb(t)::text, chr(39), chr(92) || 'u0027'),
-    format('(outbox.cached_fingerprint(%1$L) || outbox.cached_traits(%1$L) <> %2$L OR NOT %3$s)', target::oid,
-           outbox.fingerprint(target, t.columns) || outbox.traits_of(target), outbox.is_current_sql(t)),
+    outbox.is_current_sql(t),
     outbox.branches_sql(t),
     E'\n    PERFORM outbox.warn_of_guess(TG_RELID, ' || quote_literal(coalesce(t.fault, t.warning)) || ');',
     ', ' || outbox.reads_sql(t), outbox.shape_of(t));
@@ -214,7 +216,7 @@ RETURN jsonb_build_object(
     'event_type', format('SELECT %s FROM %s', outbox.event_type_sql(operation, 'old_row', 'new_row', t), outbox.rows_sql(operation)),
     'insert', outbox.insert_sql(operation, 'old_row', 'new_row', '$3, $4, $5', t));
 
--- The statements that an up-to-date function would have, by operation. It is IMMUTABLE like cached_fingerprint(), because
+-- The statements that an up-to-date function would have, by operation. It is IMMUTABLE like has_traits(), because
 -- other sessions need them for every row until the transaction that rewrites the function has committed.
 CREATE OR REPLACE FUNCTION outbox.current_statements(changed regclass, function regprocedure, operations text[]) RETURNS jsonb
     LANGUAGE plpgsql IMMUTABLE SET jit = off AS $$

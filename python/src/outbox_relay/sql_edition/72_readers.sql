@@ -88,7 +88,7 @@ END$$, target::oid, format('outbox.%I()', t.function_name), outbox.reads_sql(t),
     SELECT string_agg(format($$
         IF $1 = %L THEN
             SELECT ARRAY(%s) WHERE %s INTO readings;
-        END IF;$$, key, value, outbox.has_same_reads_sql(t)), '')
+        END IF;$$, key, value, outbox.has_traits_sql(t)), '')
       FROM jsonb_each_text(CASE WHEN t.fault IS NULL THEN outbox.reader_queries(t) END)));
 
 -- What a change of a list's table does. A TRUNCATE removes every item, and the last writer of a row is not its initiator.

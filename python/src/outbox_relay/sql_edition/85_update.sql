@@ -77,7 +77,7 @@ RETURN (SELECT ARRAY(SELECT (CASE WHEN is_original THEN number END, name, CASE W
                              outbox.mark_in(attoptions))::text
                        FROM pg_attribute WHERE attrelid = target AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v'
                       ORDER BY attnum)
-            OR (t.traits_of_reads <> outbox.traits_of_reads(t.reads)) IS TRUE
+            OR CASE WHEN t.reads IS NULL THEN false ELSE t.traits_of_reads <> outbox.traits_of(t.reads, is_read => true) END
           FROM (SELECT t.table_identity = outbox.identity_of(target) AS is_original OFFSET 0) AS tracked);
 
 -- The tracking that the next write would use. It is null if the table has lost its rule.

@@ -1,7 +1,8 @@
 -- The helpers of earlier versions that nothing calls any more, or that now have more arguments.
 EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(oid::regprocedure::text, ', '), '') FROM pg_proc AS p
           WHERE pronamespace = 'outbox'::regnamespace
-            AND (proname IN ('branch_sql', 'is_secret', 'looks_secret', 'new_tracking', 'warn_of_hidden_key', 'without_new_secrets')
+            AND (proname IN ('branch_sql', 'fingerprint', 'is_secret', 'looks_secret', 'new_tracking', 'warn_of_hidden_key',
+                             'without_new_secrets')
                  OR (proname, pronargs) IN (('advise', 3), ('exposed_columns', 2), ('open_for_backfill', 1), ('backfill_whole', 2),
                                             ('backfill_chunk', 2), ('backfill_loop_hint', 1))));
 
