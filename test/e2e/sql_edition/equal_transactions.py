@@ -165,7 +165,7 @@ def test_the_sql_and_its_functions_have_the_table_s_schema_as_their_search_path(
 def test_an_oversized_event_omits_the_same_values(both, rule):
     both.run("CREATE TABLE t (id int PRIMARY KEY, a text, b text, c text); CREATE TABLE items (t_id int, n int)")
     both.run(call("track", "t", rule | {"watch": ["a", "b", "c"], "exclude": ["c"], "excluded_changes": True}))
-    fitting = 15 * 1024 * 1024 - len('{"data":{"id":1,"a":"","b":null},"previous_attributes":{}}') - len(',"items":[]') * bool(rule)
+    fitting = 15 * 1024 * 1024 - len('{"data":{"id":1,"a":"","b":null},"previous_attributes":{}}' + ',"items":[]' * bool(rule))
     both.run(f"INSERT INTO t SELECT i, repeat('x', {fitting} + i - 1) FROM generate_series(1, 2) AS i")
     both.run("UPDATE t SET a = repeat('y', 9000000), b = 'small', c = 'changed' WHERE id = 1")
     both.compare()

@@ -162,6 +162,11 @@ def test_a_prepare_does_not_wait_for_a_prepared_transaction_for_good(pg):
         assert take(session)[-1] == data(1)
 
 
+def test_a_hidden_value_need_not_fit_the_writer_s_encoding(ann):
+    ann.execute("SET client_encoding = latin1; INSERT INTO t (id, email) VALUES (1, chr(8364))")
+    assert take(ann, "entity_id") == ["1"]
+
+
 def test_a_new_column_of_intervals_ignores_the_writer_s_settings(ann):
     ann.execute("CREATE TABLE u (id int PRIMARY KEY); SELECT outbox.track('u'); SET IntervalStyle = iso_8601")
     ann.execute("ALTER TABLE u ADD span interval DEFAULT '1 day'; INSERT INTO u SELECT generate_series(1, 3)")

@@ -169,7 +169,8 @@ BEGIN
     ELSIF entity_type IS NULL AND coalesce(entity_id, ordering_key) IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = 'entity_id and ordering_key need an entity_type',
             HINT = 'Give entity_type too.';
-    ELSIF (pg_column_size(payload) > 1000 OR pg_column_compression(payload) IS NOT NULL) AND outbox.is_longer(payload, 16 * 1024 * 1024) THEN
+    ELSIF (pg_column_size(payload) > 1000 OR pg_column_compression(payload) IS NOT NULL)
+          AND outbox.is_longer(payload, 16 * 1024 * 1024) THEN
         RAISE program_limit_exceeded USING MESSAGE = 'payload exceeds 16 MB', HINT = 'Emit a reference to the data.';
     ELSIF jsonb_typeof(payload) = 'string' THEN
         PERFORM outbox.warn_of_encoded_payload(event_type, payload #>> '{}');

@@ -296,8 +296,10 @@ BEGIN
         'outbox-former-payload', '{"data":{' || identity || '},"previous_attributes":{}}'));
 END $$;
 
-CREATE OR REPLACE FUNCTION outbox.object_members_sql(source text, columns outbox.table_column[], rule jsonb) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT coalesce(string_agg(format('%L || %s', to_json(name)::text || ':', outbox.json_sql(source, c, rule)), $$ || ',' || $$), $$''$$)
+CREATE OR REPLACE FUNCTION outbox.object_members_sql(source text, columns outbox.table_column[], rule jsonb) RETURNS text
+    LANGUAGE sql STABLE
+RETURN (SELECT coalesce(string_agg(format('%L || %s', to_json(name)::text || ':', outbox.json_sql(source, c, rule)), $$ || ',' || $$),
+                        $$''$$)
           FROM unnest(columns) AS c);
 
 -- The members of a row's key.

@@ -39,12 +39,14 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.digest_sql(source text, columns outbox.table_column[]) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT 'sha256(record_send(ROW(concat(ROW(' || string_agg(outbox.field_sql(source, c), ', ') || ')))))::text' FROM unnest(columns) AS c);
+RETURN (SELECT 'sha256(convert_to(concat(ROW(' || string_agg(outbox.field_sql(source, c), ', ') || ')), getdatabaseencoding()))::text'
+          FROM unnest(columns) AS c);
 
 -- Null if the rule has no column whose different values can have the same JSON.
 CREATE OR REPLACE FUNCTION outbox.details_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT format('ARRAY[%s]::text[]', string_agg(coalesce(detail, 'NULL'), ', ')) FROM outbox.published_columns(t) AS c,
-               LATERAL (VALUES (CASE WHEN jsonb_exists(t.rule -> 'mask', name) OR conversion = 'checked' THEN outbox.digest_sql(source, ARRAY[c])
+               LATERAL (VALUES (CASE WHEN jsonb_exists(t.rule -> 'mask', name) OR conversion = 'checked'
+                                     THEN outbox.digest_sql(source, ARRAY[c])
                                      WHEN (SELECT typcategory FROM pg_type WHERE oid = base_type) = 'A'
                                      THEN format('array_dims(%s)', outbox.field_sql(source, c)) END)) AS d (detail)
         HAVING count(detail) > 0);
@@ -75,7 +77,8 @@ RETURN CASE WHEN source IS NULL THEN 'NULL::outbox.row_version' ELSE format('ROW
 
 -- The call for one changed row. The row that an INSERT or DELETE lacks is null, and a coalescing rule then has nothing to decide.
 CREATE OR REPLACE FUNCTION outbox.versions_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
-RETURN format(CASE WHEN outbox.coalesces(t.rule) AND old_row || new_row IS NULL THEN $$outbox.stage('row', $$ ELSE 'outbox.capture_versions(' END
+RETURN format(CASE WHEN outbox.coalesces(t.rule) AND old_row || new_row IS NULL
+                   THEN $$outbox.stage('row', $$ ELSE 'outbox.capture_versions(' END
               || '%L, %s, %s, ARRAY[%s, %s])', outbox.shape_of(t), outbox.version_sql(old_row, t),
               outbox.version_sql(new_row, t), outbox.initiator_id_sql(coalesce(new_row, old_row), t), outbox.initiator_type_sql(t.rule));
 
@@ -124,9 +127,11 @@ END $$;
 -- their order would reveal something about its values. An array of plain values costs less than joining their JSON.
 CREATE OR REPLACE FUNCTION outbox.list_sql(name text, list outbox.tracking, rows text) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT CASE WHEN NOT jsonb_exists(list.rule, 'has_objects')
-                         AND bool_and(outbox.casts_plainly(c) AND outbox.shown_sql('new_row', c, list.rule) = outbox.field_sql('new_row', c))
+                         AND bool_and(outbox.casts_plainly(c)
+                                      AND outbox.shown_sql('new_row', c, list.rule) = outbox.field_sql('new_row', c))
                     THEN format('concat(%L, to_json(ARRAY(SELECT %s::%s FROM %s ORDER BY 1 LIMIT outbox.max_list_items() + 1)))',
-                                to_json(list_sql.name)::text || ':', min(outbox.field_sql('new_row', c)), min(format_type(base_type, -1)), rows)
+                                to_json(list_sql.name)::text || ':', min(outbox.field_sql('new_row', c)), min(format_type(base_type, -1)),
+                                rows)
                     ELSE format($$%L || array_to_string(ARRAY(SELECT (%s) COLLATE "C" FROM %s ORDER BY %s1
                                                                LIMIT outbox.max_list_items() + 1), ',') || ']'$$,
                                 to_json(list_sql.name)::text || ':[',
@@ -210,8 +215,10 @@ RETURN (SELECT jsonb_strip_nulls(jsonb_build_object(
                   FROM (SELECT key, edits, edited, version, data IS NOT NULL OR (version).state < 2 AS has_event,
                                coalesce((version).inputs, new_inputs) AS new_inputs, coalesce((version).inputs, old_inputs) AS old_inputs
                           FROM (SELECT *, CASE WHEN data IS NULL THEN %s END AS version FROM %s OFFSET 0) AS found) AS outbox_change$$,
-                fields, (SELECT string_agg(outbox.previous_list_sql(name, list), ', ') FROM outbox.lists_of(t)), source, row_sql, changes) END))
-          FROM outbox.answers_sql(t), format('(SELECT %s FROM %s LIMIT 1)', outbox.version_sql('new_row', t), outbox.lookup_sql(t)) AS row_sql,
+                fields, (SELECT string_agg(outbox.previous_list_sql(name, list), ', ') FROM outbox.lists_of(t)),
+                source, row_sql, changes) END))
+          FROM outbox.answers_sql(t),
+               format('(SELECT %s FROM %s LIMIT 1)', outbox.version_sql('new_row', t), outbox.lookup_sql(t)) AS row_sql,
                -- unnest() in FROM would prepare all fields of a change.
                concat('(SELECT (c).key, (c).new_inputs, (c).old_inputs, (c).data, (c).edits, (c).edited',
                       ' FROM (SELECT unnest($3)) AS given (c)) AS outbox_change') AS changes);

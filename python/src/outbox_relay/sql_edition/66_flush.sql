@@ -12,9 +12,9 @@ CREATE OR REPLACE FUNCTION outbox.write_uncaptured(places tid[]) RETURNS bigint 
         INSERT INTO outbox.sql_edition_event (id, event_type, entity_type, initiator_id, initiator_type, headers, payload)
         SELECT outbox.next_id(), 'outbox.uncaptured', entity, session_user, 'USER',
                nullif(jsonb_strip_nulls(jsonb_build_object('outbox-tenants', tenants)), '{}'),
-               json_build_object('data', json_build_object('table', table_name, 'user', session_user, 'reason', reason, 'inserted', inserted,
-                                                           'updated', updated, 'deleted', deleted, 'truncated', truncated),
-                                 'previous_attributes', '{}'::json)
+               json_build_object('data', json_build_object('table', table_name, 'user', session_user, 'reason', reason,
+                                                           'inserted', inserted, 'updated', updated, 'deleted', deleted,
+                                                           'truncated', truncated), 'previous_attributes', '{}'::json)
           FROM skipped RETURNING 1)
     SELECT count(*) FROM written
 $$;

@@ -11,13 +11,15 @@
 
 -- The triggers that call the function of a rule, also their copies on partitions. Those of lists call another one.
 CREATE OR REPLACE FUNCTION outbox.capture_triggers() RETURNS SETOF pg_trigger LANGUAGE sql STABLE AS $$
-    SELECT t.* FROM pg_trigger AS t JOIN pg_proc AS p ON p.oid = tgfoid WHERE pronamespace = 'outbox'::regnamespace AND proname ^@ 'capture_'
+    SELECT t.* FROM pg_trigger AS t JOIN pg_proc AS p ON p.oid = tgfoid
+     WHERE pronamespace = 'outbox'::regnamespace AND proname ^@ 'capture_'
 $$;
 
 -- The row triggers of outbox.track(), without their copies on partitions.
 CREATE OR REPLACE FUNCTION outbox.row_triggers() RETURNS TABLE (target regclass, name name, mode "char", function regprocedure)
     LANGUAGE sql STABLE AS $$
-    SELECT tgrelid::regclass, tgname, tgenabled, tgfoid::regprocedure FROM outbox.capture_triggers() WHERE (tgtype & 1) = 1 AND tgparentid = 0
+    SELECT tgrelid::regclass, tgname, tgenabled, tgfoid::regprocedure FROM outbox.capture_triggers()
+     WHERE (tgtype & 1) = 1 AND tgparentid = 0
 $$;
 
 CREATE OR REPLACE FUNCTION outbox.function_of(tracked regclass) RETURNS regprocedure LANGUAGE sql STABLE
@@ -227,8 +229,8 @@ BEGIN
     IF was IS NULL THEN
         PERFORM outbox.report_lost_rule(outbox.tracked_ancestor(changed, was));
     END IF;
-    RETURN (SELECT jsonb_object_agg(operation, jsonb_build_object('warning', coalesce(t.fault, t.warning), 'shape', outbox.shape_of(t)::text,
-                                                                  'operation', operation) || CASE
+    RETURN (SELECT jsonb_object_agg(operation, jsonb_build_object('warning', coalesce(t.fault, t.warning), 'operation', operation,
+                                                                  'shape', outbox.shape_of(t)::text) || CASE
                        WHEN call IS NOT NULL THEN jsonb_build_object('call', format('SELECT %s FROM %s', call, outbox.rows_sql(operation)))
                        WHEN operation <> 'UPDATE' THEN outbox.dynamic_event(operation, t)
                        ELSE outbox.dynamic_event(operation, t) || jsonb_build_object(

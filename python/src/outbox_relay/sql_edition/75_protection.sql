@@ -29,8 +29,9 @@ BEGIN
                 WHEN rule -> 'columns' <> 'null' AND NOT rule -> 'columns' ? name THEN 'columns'
                 WHEN rule -> 'exclude' ? name THEN 'exclude' ELSE 'mask' END)) AS o (other)
       WHERE other = 'columns' OR call ? other;
-    RETURN rule || jsonb_build_object('exclude', outbox.value_of(outbox.without(outbox.names_in(rule -> 'exclude'), disputed), 'column list'),
-                                      'mask', nullif(outbox.masks_of(rule) - disputed, '{}'));
+    RETURN rule || jsonb_build_object(
+        'exclude', outbox.value_of(outbox.without(outbox.names_in(rule -> 'exclude'), disputed), 'column list'),
+        'mask', nullif(outbox.masks_of(rule) - disputed, '{}'));
 END $$;
 
 -- An inheritance child has its parents' columns, but not their rules.

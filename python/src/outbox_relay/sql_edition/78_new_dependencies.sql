@@ -58,7 +58,8 @@ BEGIN
     list.layout := outbox.layout_of(items, list.columns);
     list.vacated_masks := was.vacated_masks;
     names := outbox.column_names(list.columns);
-    list.rule := (SELECT jsonb_object_agg(key, default_value) FROM outbox.rule_keys() WHERE default_value IS NOT NULL) || jsonb_build_object(
+    list.rule := (SELECT jsonb_object_agg(key, default_value) FROM outbox.rule_keys() WHERE default_value IS NOT NULL);
+    list.rule := list.rule || jsonb_build_object(
         'entity_id', outbox.parse_names(path || 'key', 'columns', given -> 'key', names),
         'columns', outbox.parse_names(path || 'value', 'column list', given -> 'value', names),
         'condition', outbox.parse_value('condition', coalesce(given -> 'condition', 'null'), names),
@@ -91,7 +92,8 @@ BEGIN
         t.rule := t.rule - 'coalesce';      -- it says something only about a deferrable key
     END IF;
     t.expressions := outbox.recorded_sql(target, t.rule);
-    FOR l IN SELECT key, value, outbox.new_list(key, value, t, target, jsonb_populate_record(NULL::outbox.tracking, was.lists -> key)) AS list
+    FOR l IN SELECT key, value,
+                    outbox.new_list(key, value, t, target, jsonb_populate_record(NULL::outbox.tracking, was.lists -> key)) AS list
                FROM jsonb_each(t.rule -> 'lists') LOOP
         t.lists := coalesce(t.lists, '{}') || jsonb_build_object(l.key, l.list);
         t.rule := jsonb_set(t.rule, ARRAY['lists', l.key], outbox.list_rule(l.list, l.value ->> 'table', target));
@@ -117,7 +119,8 @@ CREATE OR REPLACE FUNCTION outbox.list_triggers(t outbox.tracking)
                    (VALUES ('', 'AFTER INSERT OR UPDATE OR DELETE', 'ROW'), ('_truncate', 'BEFORE TRUNCATE', 'STATEMENT'))
                        AS kinds (suffix, events, level)
              WHERE items IS NOT NULL) AS wanted
-      FULL JOIN (SELECT * FROM pg_trigger WHERE tgparentid = 0 AND tgfoid = to_regproc('outbox.' || outbox.sibling_of(t.function_name, 'lists')))
+      FULL JOIN (SELECT * FROM pg_trigger WHERE tgparentid = 0
+                    AND tgfoid = to_regproc('outbox.' || outbox.sibling_of(t.function_name, 'lists')))
           AS present ON tgrelid = wanted.items AND tgname::text = wanted.name
 $$;
 

@@ -110,7 +110,8 @@ CREATE OR REPLACE FUNCTION outbox.unused_functions() RETURNS TABLE (function reg
 $$;
 
 -- Unlike DROP TRIGGER, this also works on another role's table.
-CREATE OR REPLACE FUNCTION outbox.drop_functions(function regprocedure) RETURNS void LANGUAGE plpgsql SET client_min_messages = warning AS $$
+CREATE OR REPLACE FUNCTION outbox.drop_functions(function regprocedure) RETURNS void
+    LANGUAGE plpgsql SET client_min_messages = warning AS $$
 BEGIN
     EXECUTE format('DROP FUNCTION IF EXISTS %s CASCADE', array_to_string(function || ARRAY(SELECT outbox.siblings_of(
         (pg_identify_object_as_address('pg_proc'::regclass, function, 0)).object_names[2])), ', '));
@@ -236,7 +237,8 @@ CREATE OR REPLACE FUNCTION outbox.install_rule(target regclass, t outbox.trackin
 BEGIN
     PERFORM outbox.write_function(target, t);
     PERFORM outbox.restrict_function(target, function)
-       FROM (SELECT to_regprocedure(format('outbox.%I()', t.function_name)) UNION SELECT outbox.siblings_of(t.function_name)) AS f (function);
+       FROM (SELECT to_regprocedure(format('outbox.%I()', t.function_name))
+             UNION SELECT outbox.siblings_of(t.function_name)) AS f (function);
     EXECUTE array_to_string(outbox.missing_triggers(target, t.function_name, enables) || outbox.list_commands(t, enables), ';');
     EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(function::text, ', '), '') FROM outbox.siblings_of(t.function_name) AS function
               WHERE CASE WHEN function::text ^@ 'outbox.lists' THEN t.lists IS NULL ELSE NOT outbox.has_reader(t) END);

@@ -5,8 +5,8 @@ CREATE OR REPLACE FUNCTION outbox.switch_sql(target regclass) RETURNS text
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     t CONSTANT outbox.tracking := outbox.tracking_of(target);
-    vacated CONSTANT text[] := CASE WHEN t.rule -> 'columns' = 'null' THEN t.vacated_names || ARRAY(SELECT jsonb_object_keys(t.vacated_masks))
-                                    ELSE '{}' END;
+    vacated CONSTANT text[] := CASE WHEN t.rule -> 'columns' = 'null'
+                                    THEN t.vacated_names || ARRAY(SELECT jsonb_object_keys(t.vacated_masks)) ELSE '{}' END;
     alter_table CONSTANT text := format('ALTER TABLE %s', target);
 BEGIN
     IF t IS NULL THEN

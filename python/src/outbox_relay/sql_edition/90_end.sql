@@ -9,7 +9,8 @@ EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(oid::regprocedure::text,
 -- Security advisors, such as Supabase's, report each function without a search_path. All helpers inherit a safe one, so this only
 -- quiets them. It leaves out those that run for each event, because a setting costs each call, and prevents inlining.
 EXECUTE (SELECT coalesce(string_agg(format('ALTER FUNCTION %s SET search_path = pg_catalog, pg_temp', oid::regprocedure), ';'), '')
-           FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace AND NOT EXISTS (SELECT FROM unnest(proconfig) AS s WHERE s ^@ 'search_path=')
+           FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
+            AND NOT EXISTS (SELECT FROM unnest(proconfig) AS s WHERE s ^@ 'search_path=')
             AND proname <> ALL ('{ask, capture_items, capture_versions, change_of, change_of_lists, check_event_type, checked_headers,
                                   difference, event_type_of, fitted, is_anonymous, last_staged, lock_slots, max_event_size, max_list_items,
                                   may_be_off, member_of, net_change, net_versions, new_event_id, next_id, only_change, other_tenants,
