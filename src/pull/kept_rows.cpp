@@ -31,13 +31,15 @@ constexpr const char *select_releasable = R"sql(
      WHERE pull_id = $1 AND stored_at < now() - keep_for
        AND pg_postmaster_start_time() < now() - least(keep_for / 4, '1 hour'))sql";
 
-// A dead letter that is resent becomes pending, so both must be read in one snapshot.
+// A dead letter that is resent becomes pending, so both must be read in one snapshot. $2 has the rows that have not
+// expired, and $3 the others.
 constexpr const char *select_delivered_and_dead = R"sql(
     SELECT (SELECT outbox.delivered_mark($1, only_critical => false)), event_id
       FROM (SELECT event_id::text FROM outbox.parked WHERE state = 'dead' AND event_id = ANY ($2::uuid[])
             UNION SELECT message_id::text FROM outbox.webhook_delivery WHERE dead AND message_id = ANY ($2::uuid[])
             UNION SELECT event_id::text FROM outbox.webhook_delivery WHERE dead AND event_id = ANY ($2::uuid[])
             UNION SELECT fields ->> 'event_id' FROM outbox.pull_dead WHERE fields ->> 'event_id' = ANY ($2)
+                      OR fields ->> 'event_id' = ANY ($3) AND fields -> 'unread_xmin' IS NOT NULL
             UNION SELECT NULL) AS dead)sql";
 
 // A copy of a database can have the same OIDs, and another database can take over an address. If the same source gets a
@@ -94,7 +96,7 @@ SourceTable::Batch KeptRows::read(SourceTable &source)
         unseen_plan_ = plan_;
         unseen_plan_.table = "outbox.sql_edition_kept";
         unseen_plan_.order = {"pull_order"};
-        unseen_.emplace(unseen_plan_, attend_);
+        unseen_.emplace(unseen_plan_, attend_).start_with_one_row();
     }
     unseen_plan_.is_pending = is_unseen;
     SourceTable::Batch batch = unseen_->read(SourceTable::max_rows);
@@ -144,13 +146,18 @@ void KeptRows::find_releasable()
     });
 }
 
-// It also lowers `delivered`, if an event has become pending again.
-std::vector<std::string> KeptRows::find_dead(const std::vector<std::string> &event_ids)
+// The event IDs of the rows that a dead letter still needs. It also lowers `delivered`, if an event has become pending
+// again.
+std::vector<std::string> KeptRows::find_dead(const std::vector<SourceSession::Row> &rows)
 {
+    std::vector<std::string> unexpired;
+    std::vector<std::string> expired;
+    for (const SourceSession::Row &row : rows)
+        (pull_order_in(row) > numbers_.expired ? unexpired : expired).push_back(row.back().value_or(""));
     std::vector<std::string> dead;
     relay::in_transaction("finding dead letters", [&] {
         for (auto &[delivered, event_id] :
-             pg::select<std::int64_t, pg::Value>(select_delivered_and_dead, {pull_id_, event_ids})) {
+             pg::select<std::int64_t, pg::Value>(select_delivered_and_dead, {pull_id_, unexpired, expired})) {
             numbers_.delivered = std::min(numbers_.delivered, delivered);
             if (event_id)
                 dead.push_back(std::move(*event_id));
@@ -181,11 +188,7 @@ bool KeptRows::release(SourceTable &source)
         "SELECT pull_order, event_id FROM outbox.sql_edition_kept WHERE pull_order > $1 AND pull_order <= $2"
         " ORDER BY pull_order LIMIT $3",
         {after, std::to_string(end), std::to_string(rows_per_release)});
-    std::vector<std::string> unexpired;
-    for (const SourceSession::Row &row : rows)
-        if (pull_order_in(row) > numbers_.expired)
-            unexpired.push_back(row.back().value_or(""));
-    const std::vector<std::string> dead = find_dead(unexpired);
+    const std::vector<std::string> dead = find_dead(rows);
     const std::int64_t last = rows.size() < rows_per_release ? end : pull_order_in(rows.back());
     if (last > std::max(numbers_.delivered, numbers_.expired))
         return true;

@@ -8,7 +8,8 @@
 //
 // About once a second, a *mark* in outbox.pull_mark ties that number to a place in the log. The rows up to a mark are
 // deleted when every destination has passed that place, or when the mark is older than keep_for. So the limit counts
-// from the time at which this server has stored a row, and never reaches one that it has yet to read.
+// from the time at which this server has stored a row, and never reaches one that it has yet to read. The row of a dead
+// letter that was too large to read has no other copy, so keep_for does not apply to it.
 #pragma once
 
 #include "pull/source_table.hpp"
@@ -45,7 +46,7 @@ class KeptRows {
     using Clock = std::chrono::steady_clock;
 
     void find_releasable();
-    std::vector<std::string> find_dead(const std::vector<std::string> &event_ids);
+    std::vector<std::string> find_dead(const std::vector<SourceSession::Row> &rows);
 
     int pull_id_;
     const Plan &plan_;

@@ -3,6 +3,7 @@
 #include "base/option_error.hpp"
 #include "base/values.hpp"
 #include "pg/encoding.hpp"
+#include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
 #include "pull/poll_schedule.hpp"
 
@@ -158,6 +159,7 @@ Plan make_plan(const capture::Adoption &adoption)
     if (List *column = pg::call([&] { return capture::insertion_order(table, adoption.map); }))
         plan.time_of_insert = quoted_remote_columns(table, column).front();
     plan.max_poll_delay = adoption.max_poll_delay.value_or(PollSchedule::default_longest_pause);
+    plan.max_row_bytes = pg::settings::kilobytes(pg::settings::max_message_size);
     plan.is_sql_edition = pg::call([&] { return is_sql_edition(table); });
     plan.keep_for = adoption.keep_for.value_or(std::chrono::seconds{});
     return plan;

@@ -23,6 +23,7 @@ struct Plan {
     std::vector<std::string> order; // from the option
     std::string time_of_insert;     // orders the rows if the source has nothing better; "": none
     std::chrono::milliseconds max_poll_delay{};
+    std::size_t max_row_bytes = 0; // of the payload as text, and of the other fields together
     bool is_sql_edition = false;
     std::chrono::seconds keep_for{}; // 0: rows are not kept at the source
     bool keeps_rows() const { return keep_for.count() > 0; }

@@ -5,6 +5,7 @@
 // its event_id makes it a duplicate. The SQL edition also keeps a marked row until it is delivered (kept_rows.hpp).
 #include "base/backoff.hpp"
 #include "log/read/standby_gate.hpp"
+#include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
 #include "pull/kept_rows.hpp"
 #include "pull/poll_schedule.hpp"
@@ -135,6 +136,7 @@ class PullWorker {
     void disconnect();
     void check_table();
     void check_capture();
+    void load_too_large_rows();
     void with_pull(const char *activity, const std::function<void()> &body);
     bool log_has_room();
     milliseconds watch_other_puller();
@@ -165,6 +167,7 @@ class PullWorker {
     Clock::time_point checked_at_{};
     Clock::time_point capture_checked_at_ = worker::notes::find_time(capture_check_note).value_or(Clock::time_point{});
     Advice hidden_rows_; // from the last check
+    bool knows_too_large_rows_ = false;
     Clock::time_point has_room_until_{};
     std::string log_limit_; // that the pull waits at
     Clock::time_point last_row_at_ = worker::notes::find_time(last_row_note).value_or(Clock::now());
@@ -245,7 +248,9 @@ milliseconds PullWorker::work_or_report()
 
 milliseconds PullWorker::work()
 {
-    if (Clock::now() - plan_loaded_at_ >= plan_interval)
+    // A user who has raised the limit may send a large row again immediately.
+    if (Clock::now() - plan_loaded_at_ >= plan_interval ||
+        plan_.max_row_bytes != pg::settings::kilobytes(pg::settings::max_message_size))
         load_plan();
     if (!source_) {
         connect();
@@ -259,6 +264,7 @@ milliseconds PullWorker::work()
     if (display_.counts().state == LaneState::connecting)
         display_.enter(LaneState::relaying);
     check_capture();
+    load_too_large_rows();
     const bool has_more_to_release = plan_.keeps_rows() && kept_.release(*source_);
     if (!log_limit_.empty() && !log_has_room())
         return wait_for_room();
@@ -297,6 +303,8 @@ void PullWorker::connect()
     if (!has_failed() && display_.counts().state != LaneState::idle)
         display_.enter(LaneState::connecting);
     source_.emplace(plan_, [this] { attend(); });
+    if (has_failed())
+        source_->start_with_one_row();
     check_table();
     if (plan_.keeps_rows())
         kept_.open(*source_);
@@ -306,6 +314,7 @@ void PullWorker::connect()
 void PullWorker::disconnect()
 {
     source_.reset();
+    knows_too_large_rows_ = false;
     lease_.reset();
     kept_.close();
 }
@@ -316,6 +325,23 @@ void PullWorker::check_table()
     if (std::exchange(hidden_rows_, found) != found && !found.message.empty())
         display_.error(found.message, found.hint);
     checked_at_ = Clock::now();
+    if (source_->passes_over_rows()) // nothing announces that a dead letter was discarded
+        knows_too_large_rows_ = false;
+}
+
+// A row that is too large stays pending, and is passed over for as long as its dead letter exists. If the source keeps
+// rows, it is moved to the kept ones instead, because the source would report a pending row as a stalled pull.
+void PullWorker::load_too_large_rows()
+{
+    if (std::exchange(knows_too_large_rows_, true))
+        return;
+    std::vector<std::string> rows;
+    if (!plan_.keeps_rows())
+        in_transaction("reading the pull's dead letters", [&] {
+            require_extension(identity_);
+            rows = find_too_large_rows(identity_.relay_id, identity_.relay_name);
+        });
+    source_->pass_over_only(std::move(rows));
 }
 
 // The time is noted first, so that a check that fails cannot keep the pull from working.
@@ -437,11 +463,15 @@ void PullWorker::load_plan()
     plan_ = std::move(plan);
 }
 
-// The lag grows only if that puller makes no progress.
+// The lag grows only if that puller makes no progress. It leaves a row that is too large, and this server has no dead
+// letter for that row, so the row must be read again after a takeover.
 milliseconds PullWorker::watch_other_puller()
 {
     const SourceTable::Batch batch = source_->read(1);
     schedule_.note_search(batch.search_time);
+    if (!batch.rows.empty() && batch.rows.front().is_too_large)
+        source_->pass_over(batch.rows.front());
+    knows_too_large_rows_ = false;
     if (batch.rows.empty() || std::exchange(first_key_, batch.rows.front().key) != batch.rows.front().key)
         caught_up();
     backoff_.reset();

@@ -6,6 +6,7 @@
 #include "capture/write/schedule.hpp"
 #include "log/derived_uuid.hpp"
 #include "pg/attempt.hpp"
+#include "pg/encoding.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
@@ -24,10 +25,13 @@ namespace outbox::pull {
 
 namespace {
 
-// The fields of the row and its key, as JSON.
+// The fields of the row and its key, as JSON. With unread_xmin, the source has the only copy of this version of the
+// row.
 std::string describe(const SourceRow &row)
 {
     std::string json = "{\"key\":" + json_array(row.key);
+    if (row.is_too_large)
+        relay::append_json_member(json, "unread_xmin", row.xmin);
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (row.fields[field])
             relay::append_json_member(json, ColumnMap::name_of(field), row.fields[field]);
@@ -96,12 +100,16 @@ bool add_dead_letter(int pull_id, const std::string &name, const Plan &plan, con
 
 } // namespace
 
-std::string json_array(const std::vector<std::string> &texts)
+// A table that is adopted again gets a new pull_id, and its dead letters keep the former one.
+std::vector<std::string> find_too_large_rows(int pull_id, const std::string &name)
 {
-    std::string json = "[";
-    for (const std::string &text : texts)
-        relay::append_json_string(json.append(json.size() == 1 ? "" : ","), text);
-    return json + "]";
+    static pg::Query<std::string> select(R"sql(
+        SELECT (fields -> 'unread_xmin')::jsonb || (fields -> 'key')::jsonb FROM outbox.pull_dead
+         WHERE (pull_id = $1 OR source = $2) AND fields -> 'unread_xmin' IS NOT NULL)sql");
+    std::vector<std::string> rows;
+    for (const auto &[row] : select({pull_id, name}))
+        rows.push_back(pg::utf8(row));
+    return rows;
 }
 
 Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std::span<const SourceRow> rows)

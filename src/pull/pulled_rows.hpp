@@ -11,10 +11,10 @@ struct Appended {
     std::vector<std::string> errors; // of the rows that have become dead letters
 };
 
-// For the keys and column names of a source. Plain C++.
-std::string json_array(const std::vector<std::string> &texts);
-
 // `name` is that of the foreign table.
 Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std::span<const SourceRow> rows);
+
+// The rows that have a dead letter because they are too large, for SourceTable::pass_over_only().
+std::vector<std::string> find_too_large_rows(int pull_id, const std::string &name);
 
 } // namespace outbox::pull

@@ -39,10 +39,10 @@ constexpr const char *configure = R"sql(
                    ('bytea_output', 'hex')) AS wanted (name, value)
      WHERE pg_catalog.current_setting(name, true) IS NOT NULL)sql";
 
-// A data exception, a value above a size limit, or damaged data. Other errors would hit any row.
+// A data exception, or damaged data. Other errors would hit any row.
 bool concerns_one_value(const transport::SqlError &error)
 {
-    return error.sqlstate.starts_with("22") || error.sqlstate == "54000" || error.sqlstate == "XX001";
+    return error.sqlstate.starts_with("22") || error.sqlstate == "XX001";
 }
 
 template <typename F>
@@ -53,6 +53,8 @@ auto with_source_errors(const std::string &prefix, F &&call)
     } catch (const transport::SqlError &error) {
         const std::string message = prefix + (error.may_quote_row ? "SQLSTATE " + error.sqlstate : error.what());
         const std::string hint = std::string("The source said: ") + error.what();
+        if (error.sqlstate == "54000")
+            throw GiantValue(message, hint);
         if (concerns_one_value(error))
             throw UnreadableValue(message, hint);
         throw SourceError(message, error.may_quote_row ? hint : "");

@@ -29,6 +29,12 @@ class UnreadableValue : public SourceError {
     using SourceError::SourceError;
 };
 
+// The text of the value would exceed PostgreSQL's limit of 1 GB.
+class GiantValue : public UnreadableValue {
+  public:
+    using UnreadableValue::UnreadableValue;
+};
+
 struct SourceLogin {
     transport::SqlConnection::Target target;
     bool requires_password = true;

@@ -1,5 +1,7 @@
 #include "pull/source_table.hpp"
 
+#include "base/json_text.hpp"
+#include "pg/jsonb_size.hpp"
 #include "pg/typed_query.hpp"
 
 namespace outbox::pull {
@@ -7,6 +9,8 @@ namespace outbox::pull {
 namespace {
 
 constexpr std::size_t max_batch_bytes = 8 << 20;
+constexpr std::size_t short_field_bytes = 1000;
+constexpr std::size_t giant_bytes = (1 << 30) - 1;
 
 // Measured at the source, so that neither the network nor a pooler's queue counts.
 constexpr const char *select_elapsed_microseconds =
@@ -25,8 +29,32 @@ std::optional<std::int64_t> number_in(const std::optional<std::string> &text)
     return text ? std::optional<std::int64_t>(std::stoll(*text)) : std::nullopt;
 }
 
-// The source sends all rows of a query, also those that are dropped for lack of memory. So after a batch that was too
-// large, the next one asks only for what has fitted. It doubles again when twice the bytes would fit.
+// An expression for the bytes of a column's text, or for a lower bound that is above the limit. Only a large stored
+// size spares the source from reading the value. A small one proves nothing, because of compression and numbers like
+// 1e100000.
+std::string size_of(const std::string &column, std::size_t limit)
+{
+    const std::string least = "pg_column_size(" + column + ") / " + std::to_string(pg::densest_text);
+    return "CASE WHEN " + least + " > " + std::to_string(limit) + " THEN " + least + " ELSE octet_length(" + column +
+           "::text) END";
+}
+
+std::size_t bytes_of(const SourceRow &row)
+{
+    std::size_t bytes = 0;
+    for (const auto &field : row.fields)
+        bytes += field ? field->size() : 0;
+    return bytes;
+}
+
+std::string alias_of(int field)
+{
+    return "field_" + std::to_string(field);
+}
+
+// The source ends a batch by the stored size of its rows. If they are compressed, it also sends rows that are dropped
+// here for lack of memory. So after a batch that was too large, the next one asks only for what has fitted. It doubles
+// again when twice the bytes would fit.
 std::size_t next_batch_size(std::size_t size, std::size_t rows_read, std::size_t bytes)
 {
     if (bytes >= max_batch_bytes)
@@ -36,6 +64,14 @@ std::size_t next_batch_size(std::size_t size, std::size_t rows_read, std::size_t
 }
 
 } // namespace
+
+std::string json_array(const std::vector<std::string> &texts)
+{
+    std::string json = "[";
+    for (const std::string &text : texts)
+        relay::append_json_string(json.append(json.size() == 1 ? "" : ","), text);
+    return json + "]";
+}
 
 SourceTable::SourceTable(const Plan &plan, SourceSession::Attend attend)
     : plan_(plan), session_(plan.login, std::move(attend))
@@ -65,21 +101,102 @@ std::string SourceTable::number_column() const
     return shape_.sequence.empty() ? "NULL" : "source." + shape_.order.front();
 }
 
-// Its columns are the fields, the key, xmin, the number and the elapsed time. $1 is the limit.
+// The condition for a row that is pending, and not passed over. It may use the last argument of with_passed_over(),
+// which has this number. Keys are compared as texts, because their type may have changed since.
+std::string SourceTable::is_wanted(int parameter) const
+{
+    std::string condition = "(" + plan_.is_pending + ")";
+    if (passed_over_.empty())
+        return condition;
+    condition += " AND jsonb_build_array(concat(source.xmin)";
+    for (const std::string &column : shape_.key)
+        condition += ", concat(source." + column + ")";
+    return condition + ") <> ALL ($" + std::to_string(parameter) + "::jsonb[])";
+}
+
+std::vector<std::string> SourceTable::with_passed_over(std::vector<std::string> arguments) const
+{
+    if (!passed_over_.empty())
+        arguments.push_back(pg::array_text(std::vector<std::string_view>(passed_over_.begin(), passed_over_.end())));
+    return arguments;
+}
+
+void SourceTable::pass_over(const SourceRow &row)
+{
+    std::vector<std::string> texts = row.key;
+    texts.insert(texts.begin(), row.xmin);
+    passed_over_.push_back(json_array(texts));
+}
+
+// Its columns are the fields, the key, xmin, the number and the elapsed time. Its arguments are the limit, and those of
+// with_passed_over().
 std::string SourceTable::read_statement(bool with_fields, std::optional<std::int64_t> start) const
 {
     std::vector<std::string> fields(ColumnMap::field_count, "NULL");
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (with_fields && is_read(field))
             fields[field] = "source." + plan_.columns[field];
+    if (with_fields && plan_.keeps_rows() && !is_read(ColumnMap::event_id)) // see limited_field()
+        fields[ColumnMap::event_id] = "source.event_id";
     std::vector<std::string> order = shape_.order;
     if (order != shape_.key) // the rows of a transaction can have the same time
         order.insert(order.end(), {"cmin::text::bigint", "ctid"});
     const std::string number = number_column();
     const std::string from_start = start ? " AND " + number + " >= " + std::to_string(*start) : "";
     return "SELECT " + sql_list(fields) + ", " + sql_list(shape_.key, "source.") + ", source.xmin, " + number + ", (" +
-           select_elapsed_microseconds + ") FROM " + plan_.table + " AS source WHERE (" + plan_.is_pending + ")" +
-           from_start + " ORDER BY " + sql_list(order, "source.") + " LIMIT $1";
+           select_elapsed_microseconds + ") FROM " + plan_.table + " AS source WHERE " + is_wanted(2) + from_start +
+           " ORDER BY " + sql_list(order, "source.") + " LIMIT $1";
+}
+
+// A kept row stays for as long as a dead letter has its event_id, so a row that is too large gets that even if the
+// column is not mapped.
+std::string SourceTable::limited_field(int field) const
+{
+    const std::string value = alias_of(field);
+    std::string is_sent = "row_size <= " + std::to_string(plan_.max_row_bytes);
+    if (!is_read(field) && field == ColumnMap::event_id && plan_.keeps_rows())
+        is_sent = "NOT " + is_sent;
+    else if (!is_read(field))
+        return "NULL";
+    else if (field != ColumnMap::payload)
+        is_sent += " OR octet_length(" + value + "::text) <= " + std::to_string(short_field_bytes);
+    return "CASE WHEN " + is_sent + " THEN " + value + " END";
+}
+
+// Wraps a read_statement(), and adds two columns before its last: the row's size, and the stored size of its payload.
+//
+// The batch is cut by the stored sizes first, so that the source does not unpack a thousand large rows to send one.
+// Without the OFFSET, it would measure a row again for each field.
+std::string SourceTable::with_size_limits(const std::string &read) const
+{
+    std::vector<std::string> aliases;
+    std::vector<std::string> results;
+    std::string other_sizes = "0::bigint";
+    for (int field = 0; field < ColumnMap::field_count; field++) {
+        aliases.push_back(alias_of(field));
+        results.push_back(limited_field(field));
+        if (is_read(field) && field != ColumnMap::payload)
+            other_sizes += " + coalesce(octet_length(" + aliases.back() + "::text), 0)";
+    }
+    for (std::size_t i = 0; i < shape_.key.size() + 2; ++i) // the key, xmin and the number
+        results.push_back(aliases.emplace_back("identity_" + std::to_string(i)));
+    const std::string payload = alias_of(ColumnMap::payload);
+    const std::string stored = "pg_column_size(" + payload + ")";
+    const std::string found = "SELECT *, sum(" + stored +
+                              ") OVER (ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before FROM (" +
+                              read + ") AS found (" + sql_list(aliases) + ", elapsed)";
+    const std::string measured = "SELECT *, greatest(" + size_of(payload, plan_.max_row_bytes) + ", " + other_sizes +
+                                 ") AS row_size FROM (" + found + ") AS summed WHERE coalesce(bytes_before, 0) < " +
+                                 std::to_string(max_batch_bytes) + " OFFSET 0";
+    return "SELECT " + sql_list(results) + ", row_size, " + stored + ", elapsed FROM (" + measured + ") AS measured";
+}
+
+void SourceTable::reject_as_too_large(SourceRow &row, std::size_t size) const
+{
+    row.is_too_large = true;
+    row.error = "row of at least " + std::to_string(size) + " bytes exceeds outbox_relay.max_message_size (" +
+                std::to_string(plan_.max_row_bytes) + " bytes), and stays in table " +
+                (plan_.keeps_rows() ? "outbox.sql_edition_kept" : plan_.table) + " at the source";
 }
 
 SourceRow SourceTable::row_of(SourceSession::Row values) const
@@ -156,13 +273,13 @@ bool SourceTable::confirm_start()
         lasts.push_back(range.last);
     }
     const std::string number = number_column();
-    const std::string lowest_pending = "SELECT min(" + number + ") FROM " + plan_.table + " AS source WHERE (" +
-                                       plan_.is_pending + ") AND " + number + " BETWEEN unused.first AND unused.last";
+    const std::string lowest_pending = "SELECT min(" + number + ") FROM " + plan_.table + " AS source WHERE " +
+                                       is_wanted(4) + " AND " + number + " BETWEEN unused.first AND unused.last";
     const SourceSession::Row found =
         session_
             .select("SELECT pg_relation_filenode($1::oid), min((" + lowest_pending +
                         ")) FROM unnest($2::bigint[], $3::bigint[]) AS unused (first, last)",
-                    {shape_.sequence, pg::array_text(firsts), pg::array_text(lasts)})
+                    with_passed_over({shape_.sequence, pg::array_text(firsts), pg::array_text(lasts)}))
             .at(0);
     if (found.front() != shape_.sequence_file) {
         search_start_ = {};
@@ -214,11 +331,17 @@ SourceTable::Batch SourceTable::read_from(std::optional<std::int64_t> start, std
         take_time(values);
         if (bytes >= max_batch_bytes)
             return; // it stays pending
-        for (const auto &field : batch.rows.emplace_back(row_of(std::move(values))).fields)
-            bytes += field ? field->size() : 0;
+        const std::size_t size = number_in(values.end()[-3]).value_or(0);
+        const std::size_t stored = number_in(values.end()[-2]).value_or(0);
+        SourceRow &row = batch.rows.emplace_back(row_of(std::move(values)));
+        if (size > plan_.max_row_bytes)
+            reject_as_too_large(row, size);
+        // With the stored size, a batch that the source has cut never looks complete.
+        bytes += std::max(stored, bytes_of(row));
     };
-    std::vector<SourceSession::Statement> statements{{read_statement(true, start), {std::to_string(limit)}, take_row},
-                                                     {select_elapsed_microseconds, {}, take_time}};
+    std::vector<SourceSession::Statement> statements{
+        {with_size_limits(read_statement(true, start)), with_passed_over({std::to_string(limit)}), take_row},
+        {select_elapsed_microseconds, {}, take_time}};
     statements.insert(statements.end(), further.begin(), further.end());
     bool is_complete = false;
     try {
@@ -235,38 +358,60 @@ SourceTable::Batch SourceTable::read_from(std::optional<std::int64_t> start, std
     return batch;
 }
 
-// Reads the fields one by one. The row may be deleted at the source next, so a text that has no UTF-8 form is kept as
-// its bytes. Returns no row if it has changed meanwhile, and throws if not even its key can be read.
+// The row may be deleted at the source next, so a text that has no UTF-8 form is kept as its bytes. False: the row has
+// changed meanwhile.
+bool SourceTable::salvage_field(SourceRow &row, int field)
+{
+    const std::string column = "source." + plan_.columns[field];
+    const std::string size = size_of(column, plan_.max_row_bytes);
+    const std::string is_sent =
+        size + " <= " + std::to_string(row.is_too_large ? short_field_bytes : plan_.max_row_bytes);
+    const auto select = [&](const std::string &value) {
+        return session_.select(with_given_rows("SELECT CASE WHEN " + is_sent + " THEN " + value + " END, " + size +
+                                               " FROM " + plan_.table + " AS source,"),
+                               arrays_of({&row, 1}));
+    };
+    for (const std::string &value : {column, "convert_to(" + column + "::text, getdatabaseencoding())"})
+        try {
+            std::vector<SourceSession::Row> found = select(value);
+            if (found.empty())
+                return false;
+            row.fields[field] = std::move(found.front().front());
+            if (const std::size_t bytes = number_in(found.front().back()).value_or(0); bytes > plan_.max_row_bytes)
+                reject_as_too_large(row, bytes);
+            break;
+        } catch (const GiantValue &) {
+            reject_as_too_large(row, giant_bytes);
+            break;
+        } catch (const UnreadableValue &error) {
+            if (row.error.empty())
+                row.error = "could not read column " + plan_.columns[field] + ". " + error.hint();
+        }
+    return true;
+}
+
+// Reads the fields one by one. Returns no row if it has changed meanwhile, and throws if not even its key can be read.
 std::vector<SourceRow> SourceTable::salvage_first_row(std::optional<std::int64_t> start)
 {
-    std::vector<SourceSession::Row> found = session_.select(read_statement(false, start), {"1"});
+    std::vector<SourceSession::Row> found = session_.select(read_statement(false, start), with_passed_over({"1"}));
     if (found.empty())
         return {};
     SourceRow row = row_of(std::move(found.front()));
-    const std::vector<std::string> identity = arrays_of({&row, 1});
-    for (int field = 0; field < ColumnMap::field_count; field++) {
-        if (!is_read(field))
-            continue;
-        const std::string column = "source." + plan_.columns[field];
-        for (const std::string &value : {column, "convert_to(" + column + "::text, getdatabaseencoding())"})
-            try {
-                found = session_.select(with_given_rows("SELECT " + value + " FROM " + plan_.table + " AS source,"),
-                                        identity);
-                if (found.empty())
-                    return {};
-                row.fields[field] = std::move(found.front().front());
-                break;
-            } catch (const UnreadableValue &error) {
-                if (row.error.empty())
-                    row.error = "could not read column " + plan_.columns[field] + ". " + error.hint();
-            }
-    }
+    for (int field = 0; field < ColumnMap::field_count; field++)
+        if (is_read(field) && !salvage_field(row, field))
+            return {};
     return {std::move(row)};
 }
 
 std::string SourceTable::settle(std::span<const SourceRow> rows)
 {
-    const auto marked = session_.select(settle_, arrays_of(rows));
+    std::vector<SourceRow> pulled; // without their fields
+    for (const SourceRow &row : rows)
+        if (row.is_too_large)
+            pass_over(row);
+        else
+            pulled.push_back({.key = row.key, .xmin = row.xmin});
+    const auto marked = session_.select(settle_, arrays_of(pulled));
     return marked.empty() || plan_.marker_assignments.empty() ? "" : marked.front().front().value_or("");
 }
 

@@ -4,6 +4,9 @@
 // A read starts at the first pending row, because a cursor would skip a transaction that commits late. If that is slow,
 // search_start.hpp says which rows it may skip. Rows are addressed by key, because a ctid is not unique in a
 // partitioned table, and by xmin, because a key can be reused.
+//
+// The source measures each row, and sends only the short fields of one that is too large. The source then has the only
+// copy of that row, so it is neither marked nor deleted. Later reads pass over it.
 #pragma once
 
 #include "pull/search_start.hpp"
@@ -13,12 +16,16 @@
 
 namespace outbox::pull {
 
+// For the keys and column names of a source.
+std::string json_array(const std::vector<std::string> &texts);
+
 struct SourceRow {
     std::array<std::optional<std::string>, ColumnMap::field_count> fields; // without the markers
     std::vector<std::string> key;
     std::string xmin;
     std::optional<std::int64_t> number; // from the shape's sequence
     std::string error;                  // why the source cannot send one of the fields; "": it can
+    bool is_too_large = false;          // its long fields were not read
 };
 
 class SourceTable {
@@ -44,16 +51,29 @@ class SourceTable {
     // Returns fewer than `most` rows if they are large, or if one is unreadable. The further statements run
     // after the read.
     Batch read(std::size_t most, const std::vector<SourceSession::Statement> &further = {});
+    // The last connection may have timed out because of large rows, and the same read would do so forever.
+    void start_with_one_row() { rows_that_fit_ = 1; }
     PollSchedule::Milliseconds saved_pause() const { return search_start_.saved_pause(); }
-    // Marks or deletes those that have not changed since they were read. Returns the xmin of the marked rows, or "".
+    // Marks or deletes those that have not changed since they were read, and passes over those that are too large.
+    // Returns the xmin of the marked rows, or "".
     std::string settle(std::span<const SourceRow> rows);
     // Instead, for the SQL edition: see outbox.keep_events() there.
     std::optional<std::int64_t> keep(std::span<const SourceRow> rows, std::int64_t seen);
 
+    void pass_over(const SourceRow &row);
+    // Replaces the rows that reads pass over. Each is a JSON array of texts: its xmin, and then its key.
+    void pass_over_only(std::vector<std::string> rows) { passed_over_ = std::move(rows); }
+    bool passes_over_rows() const { return !passed_over_.empty(); }
+
   private:
     bool is_read(int field) const;
     std::string number_column() const; // "NULL" without a sequence
+    std::string is_wanted(int parameter) const;
+    std::vector<std::string> with_passed_over(std::vector<std::string> arguments) const;
     std::string read_statement(bool with_fields, std::optional<std::int64_t> start) const;
+    std::string limited_field(int field) const;
+    std::string with_size_limits(const std::string &read) const;
+    void reject_as_too_large(SourceRow &row, std::size_t size) const;
     SequenceState read_sequence();
     bool confirm_start();
     Batch read_from(std::optional<std::int64_t> start, std::size_t most,
@@ -61,6 +81,7 @@ class SourceTable {
     std::string with_given_rows(const std::string &start) const;
     std::vector<std::string> arrays_of(std::span<const SourceRow> rows) const;
     SourceRow row_of(SourceSession::Row values) const;
+    bool salvage_field(SourceRow &row, int field);
     std::vector<SourceRow> salvage_first_row(std::optional<std::int64_t> start);
 
     const Plan &plan_;
@@ -68,6 +89,7 @@ class SourceTable {
     TableShape shape_;
     SearchStart search_start_;
     std::string settle_;
+    std::vector<std::string> passed_over_;
     std::size_t rows_that_fit_ = 16;
 };
 

@@ -95,6 +95,7 @@ class Wire:
 
     def __init__(self, port):
         self.frozen = False
+        self.bytes_from_server = 0
         self._target = ("127.0.0.1", port)
         self._ends = []
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -113,6 +114,7 @@ class Wire:
                 for end in select.select([client, server], [], [])[0]:
                     if not (data := end.recv(65536)):
                         return
+                    self.bytes_from_server += len(data) if end is server else 0
                     if not self.frozen:
                         (server if end is client else client).sendall(data)
 
