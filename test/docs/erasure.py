@@ -3,7 +3,9 @@
 import subprocess
 from contextlib import contextmanager
 
-from harness import processes, sql_edition
+import pytest
+
+from harness import processes, roles, sql_edition
 from harness.dead_letters import wait_dead
 from harness.pages import examples
 from harness.receiver import create_webhook
@@ -22,11 +24,12 @@ SCHEMA = """
     SELECT outbox.create_relay('picky', '{"handler": "refuse"}');
 """
 SUCCEED = "SELECT outbox.emit('accepted', '0') FROM generate_series(1, 5)"
+NEXT_TRANSACTION = "SELECT pg_current_xact_id()::text::bigint + 1"
 CUT_OFF = b"." * 245 + b"ANN@example.org"
 
 
 @contextmanager
-def psql_session(pg):
+def psql_session(pg, user="postgres"):
     """Yields a function that runs a script in the session, and returns its rows. psql exits at the first error."""
     def run(script):
         print(script, r"\echo done", sep="\n", file=psql.stdin, flush=True)
@@ -36,14 +39,23 @@ def psql_session(pg):
             rows.append(line.rstrip("\n").split("|"))
         return rows
 
-    with subprocess.Popen([pg.bin / "psql", "-XqAt", "-v", "ON_ERROR_STOP=1", pg.dsn()], env=processes.environment(), text=True,
-                          stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as psql:
+    with subprocess.Popen([pg.bin / "psql", "-XqAt", "-v", "ON_ERROR_STOP=1", pg.dsn(user=user)], env=processes.environment(),
+                          text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as psql:
         run("SET statement_timeout = '60s';")
         yield run
 
 
+def steps_on_one_server():
+    name, views, find, delete, unschedule, deliver, discard, *_ = examples("how-to/erasure.md")
+    return name + views, find, delete + unschedule, deliver, discard
+
+
 def without_resend(step):
     return "\n".join(line for line in step.splitlines() if "outbox.resend" not in line)
+
+
+def skip_transactions(pg, next_number):
+    wait_until(lambda: pg.value(NEXT_TRANSACTION) >= next_number, interval=0)
 
 
 def tables_with(pg, text):
@@ -61,7 +73,7 @@ def dead_letters(pg, count, event_types="%"):
 
 def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, receiver):
     pg = start_installed(outbox_relay__webhook_allowed_networks="127.0.0.1")
-    select, find, delete, deliver, discard = examples("how-to/erasure.md")
+    select, find, delete, deliver, discard = steps_on_one_server()
     list_undelivered = without_resend(deliver)
     pg.execute(SCHEMA)
     receiver.answer = lambda request: (400, {}, CUT_OFF) if request.json["entity_type"] == "users" else 200
@@ -108,7 +120,7 @@ def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, r
 
 def test_an_anonymizing_update_is_kept_and_waited_for_and_a_backfill_forgets_the_person(start_installed):
     pg = start_installed()
-    select, find, delete, deliver, discard = examples("how-to/erasure.md")
+    select, find, delete, deliver, discard = steps_on_one_server()
     list_undelivered = without_resend(deliver)
     pg.execute("""CREATE TABLE users (id int PRIMARY KEY, email text);
                   CREATE TABLE comments (id int PRIMARY KEY, author_id int);
@@ -143,6 +155,51 @@ def test_an_anonymizing_update_is_kept_and_waited_for_and_a_backfill_forgets_the
         assert run(find)[-1] == ["job", "0"]
     wait_until(lambda: pg.value("SELECT delivered FROM outbox.destinations WHERE name = 'picky'") == 3)
     assert pg.execute("SELECT options ->> 'where' FROM outbox.jobs ORDER BY job_id") == [(None,), ("email = 'bob@example.org'",)]
+
+
+@pytest.mark.long
+def test_with_a_managed_database_no_copy_remains_on_either_server(start_installed, make_server):
+    name, views, find, delete, unschedule, deliver, discard, count_unpulled, list_kept = examples("how-to/erasure.md")
+    list_undelivered = without_resend(deliver)
+    tables, relay = SCHEMA.split("-- Its error quotes the payload.")
+    source = sql_edition.install(sql_edition.stock_server(make_server))
+    roles.run(source, "ann", tables)
+    sql_edition.add_puller(source)
+    second = start_installed()
+    second.execute(relay + """SELECT outbox.schedule('bye', now() + '1 day', 'bye', '"her birthday"', 'comments', '2')""")
+    skip_transactions(second, source.value(NEXT_TRANSACTION) + 100)
+    sql_edition.apply_config(second, pulls={"app": sql_edition.pull_entry(source.port)})
+    source.execute("""INSERT INTO comments VALUES (2, 7, 'her secret'), (1, 70, 'his remark');
+                      INSERT INTO users VALUES (7, 'ann@example.org'); INSERT INTO votes VALUES (1, 7)""")
+    wait_dead(second, "relay", "picky", 4, SUCCEED)
+    second.execute("SELECT outbox.pause_destination('pull', 'public.app')")
+    wait_until(lambda: not second.pids("outbox_relay pull"))
+    # The erasure gets the number of the transaction in which the second server has stored the person's row.
+    skip_transactions(source, second.value("SELECT xid::text::bigint FROM outbox.event WHERE event_type = 'users.created'"))
+
+    with psql_session(source, "ann") as run:
+        # Only its transaction shows that the last event belongs to the erasure.
+        run(name + delete.replace("COMMIT", "SELECT outbox.emit('forget', '{}'); COMMIT"))
+        assert run(count_unpulled) == [["4"]] and len(run(list_kept)) == 3
+        second.execute("SELECT outbox.resume_destination('pull', 'public.app')")
+        wait_until(lambda: run(count_unpulled) == [["0"]])
+        wait_dead(second, "relay", "picky", 6, SUCCEED)
+
+        run(f'\\connect "{second.dsn()}"\n{views}')
+        assert run(find)[0][0] == "bye"
+        run(unschedule)
+        assert sorted(row[1] for row in run(list_undelivered) if row[4] == "dead") == ["forget", "votes.deleted"]
+        second.execute("CREATE OR REPLACE FUNCTION refuse(event jsonb) RETURNS int RETURN 0")
+        run(deliver)
+        wait_until(lambda: not run(list_undelivered), interval=0.3)
+        run(discard)
+        second.set(outbox_relay__retention="1s")
+        wait_until(lambda: [count for _, count in run(find)] == ["0"] * 11, 60, interval=0.3)
+
+        run(f'\\connect "{source.dsn(user="ann")}"')
+        wait_until(lambda: not run(list_kept), 30, interval=0.3)
+    for pg in source, second:
+        assert tables_with(pg, r"ann@ex|her secret|her birthday|author_id\W+7\M") == [] and tables_with(pg, "his remark")
 
 
 def test_the_planner_keeps_no_sample_of_events_and_the_update_removes_those_it_has(make_server):
