@@ -130,9 +130,13 @@ def test_both_exporters_report_the_health_of_the_sql_edition(make_server, watche
     prometheus = watcher(pg.directory / "prometheus", f"postgres://watcher@127.0.0.1:{pg.port}/postgres?sslmode=disable")
     try:
         series = prometheus.start().query('{__name__=~"outbox_health.*", database="postgres"}')
+        gauges = {labels["__name__"]: value for labels, value in prometheus.query('{__name__=~"outbox_source.*"}')}
     finally:
         prometheus.stop()
+    if watcher is PrometheusWithSqlExporter:
+        assert gauges == {"outbox_source_backlog": 1, "outbox_source_oldest_pending_seconds": pytest.approx(3600, abs=120),
+                          "outbox_source_kept_bytes": pg.value("SELECT pg_total_relation_size('outbox.sql_edition_kept')")}
     assert {(labels.get("severity"), labels.get("kind")): value for labels, value in series} == {
         (None, None): 2, ("failing", "pull stalled"): 1, ("degraded", "capture disabled"): 1}
-    assert len(values(openmetrics(pg.value("SELECT outbox.metrics()")))) == 3
+    assert len(values(openmetrics(pg.value("SELECT outbox.metrics()")))) == 6
     assert "ERROR" not in pg.log_text()

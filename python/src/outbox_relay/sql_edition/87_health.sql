@@ -131,8 +131,20 @@ END $$;
 COMMENT ON FUNCTION outbox.health IS 'Returns the status ok, degraded or failing, and the reasons, worst first.';
 
 -- monitoring/sql_exporter.yaml reads this, and so serves a source as it is.
+--
+-- The cost must not grow with the backlog, so more than 1,000 events are estimated from the range of their IDs.
 CREATE OR REPLACE FUNCTION outbox.metrics() RETURNS text LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT concat_ws(chr(10), '# TYPE outbox_health_problem gauge',
+    WITH oldest AS MATERIALIZED (
+        SELECT id, created_at FROM outbox.sql_edition_event ORDER BY id LIMIT 1001
+    ), gauges (name, value) AS (VALUES
+        ('backlog', (SELECT CASE WHEN count(*) <= 1000 THEN count(*)
+                                 ELSE (SELECT id FROM outbox.sql_edition_event ORDER BY id DESC LIMIT 1) - min(id) + 1 END FROM oldest)),
+        ('oldest_pending_seconds', (SELECT greatest(extract(epoch FROM clock_timestamp() - min(created_at)), 0) FROM oldest)),
+        ('kept_bytes', pg_total_relation_size('outbox.sql_edition_kept'))
+    )
+    SELECT concat_ws(chr(10), (SELECT string_agg(format('# TYPE outbox_source_%1$s gauge%2$soutbox_source_%1$s{database=%3$s} %4$s',
+                                                        name, chr(10), to_json(current_database()), value), chr(10)) FROM gauges),
+                     '# TYPE outbox_health_problem gauge',
                      string_agg(format('outbox_health_problem{database=%s,severity="%s",kind="%s"} 1',
                                        to_json(current_database()), severity, problem), chr(10)),
                      '# TYPE outbox_health gauge',
@@ -140,5 +152,5 @@ CREATE OR REPLACE FUNCTION outbox.metrics() RETURNS text LANGUAGE sql SECURITY D
                             CASE max(severity) WHEN 'failing' THEN 2 WHEN 'degraded' THEN 1 ELSE 0 END), '# EOF', '')
       FROM (SELECT DISTINCT severity, problem FROM outbox.problems()) AS kinds
 $$;
-COMMENT ON FUNCTION outbox.metrics IS 'Returns the health and its problems in the text format of OpenMetrics.';
+COMMENT ON FUNCTION outbox.metrics IS 'Returns the backlog, the size of the kept events, the health and its problems in the text format of OpenMetrics.';
 
