@@ -60,6 +60,36 @@ def test_the_sql_edition_of_1_6(make_server, command, monkeypatch):
     assert columns_of_events(pg, "kept") == expected("id name password iban_new")
 
 
+@pytest.mark.parametrize("version", ["1.6", pytest.param("1.5", marks=pytest.mark.long)])
+def test_the_rules_that_the_sql_edition_starts_to_run_are_listed(make_server, command, version):
+    labels = {"labels": {"table": "labels", "key": "id", "value": "label"}}
+    rules = {"plain": {"coalesce": False, "mask": {}}, "ranked": {"serialize": "statement"}, "merged": {"coalesce": True},
+             "listed": {"lists": labels}, "hidden": {"condition": "n > 0", "mask": {"n": "redact"}},
+             "varied": {"variant": "'big'", "enrich": {"one": "SELECT 1"}}}
+    pg = command.use(sql_edition.stock_server(make_server))
+    with pg.connect() as session:
+        session.execute(sql_edition.released_script(version))
+        session.execute("SET outbox.on_unsupported = warn; CREATE TABLE labels (id int, label int, PRIMARY KEY (id, label))")
+        for table, rule in rules.items():
+            deferrable = "DEFERRABLE" if table in ("ranked", "merged", "listed") else ""
+            session.execute(f"CREATE TABLE {table} (id int PRIMARY KEY {deferrable}, n int)")
+            session.execute(sql_edition.call("track", table, rule))
+        result, = command.json("upgrade", "--check", code=7)
+        assert [(item["check"], item["object"], item["advice"]) for item in result["items"]] == [
+            ("deferrable keys", "table public.ranked", "its key is deferrable"),
+            ("ignored keys", "table public.hidden", 'its rule starts to use "condition", "mask"'),
+            ("ignored keys", "table public.listed", 'its rule starts to use "lists"'),
+            ("ignored keys", "table public.merged", 'its rule starts to use "coalesce"'),
+            ("ignored keys", "table public.varied", 'its rule starts to use "enrich", "variant"')]
+        assert "set_mask_salt" in command("upgrade", "--check", code=7)
+
+        coalescing = "SELECT target::text FROM outbox.rules WHERE rule @> '{\"coalesce\": true}' ORDER BY 1"
+        session.execute(sql_edition.SCRIPT)
+        assert pg.execute(coalescing) == [("listed",), ("merged",), ("ranked",)]
+        session.execute(result["items"][0]["keep"])
+        assert pg.execute(coalescing) == [("listed",), ("merged",)]
+
+
 @pytest.mark.long
 def test_the_extension_of_1_6_and_its_dump(make_server, command, monkeypatch):
     pg = make_server(outbox_relay__databases="none")

@@ -206,12 +206,19 @@ OF_RULES = (
     Check("2.0", "tenant moves",
           "2.0 makes an event whenever a row changes its tenant, so that the former tenant learns that the row is gone. If such "
           'a column is no tenant, set "workspace_id" or "project_id" to null in the rule.', rules.SILENT_MOVES),
-)
-CHECKS = (
-    *OF_RULES,
     Check("2.0", "deferrable keys",
           "2.0 merges each transaction's changes of a row in these tables, so that a copy loses no row. Each alter_rule() below "
           "keeps one event per change. Remove it unless your receivers need that.", rules.DEFERRABLE_KEYS),
+)
+OF_SQL_EDITION = (
+    *OF_RULES,
+    Check("2.0", "ignored keys",
+          "These rules have keys that outbox.on_unsupported = warn has let you store, and that 2.0 runs. A table with "
+          '"condition" or "mask" has made no events, and starts to. Before the update, remove the keys that you do not want '
+          "with alter_rule(). After it, the mask sha256 needs outbox.set_mask_salt().", rules.IGNORED_KEYS),
+)
+CHECKS = (
+    *OF_RULES,
     Check("2.0", "cloned rules",
           "These rules seem to be copies that still read their template. Each alter_rule() below makes one read its own schema. "
           'If its "search_path" has further schemas, name them again.', rules.COPIED_RULES),
@@ -349,7 +356,7 @@ def run_on_sql_edition(connection: Connection, lock_timeout: float) -> list[Row]
     with reading(connection, lock_timeout):
         if query(connection, "SELECT 1 WHERE to_regproc('outbox.secret_columns') IS NOT NULL"):
             return None
-        return items_of(OF_RULES, connection, [], None)
+        return items_of(OF_SQL_EDITION, connection, [], None)
 
 
 def run(checks: list[Check], server: Server, connection: Connection, lock_timeout: float) -> list[Row]:

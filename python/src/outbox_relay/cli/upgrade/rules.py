@@ -14,7 +14,8 @@ OF_EXTENSION = """
       FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid JOIN pg_class AS c ON c.oid = tgrelid
      WHERE (pronamespace, proname) = ('outbox'::regnamespace, 'capture') AND tgnargs = 1 AND tgtype & 1 = 1 AND tgparentid = 0
        AND relnamespace IS DISTINCT FROM to_regnamespace('_timescaledb_internal')"""
-OF_SQL_EDITION = "SELECT target::bigint, trigger_name::text AS tgname, rule::text FROM outbox.rules"
+# The SQL edition may have stored "serialize", but ignores it.
+OF_SQL_EDITION = "SELECT target::bigint, trigger_name::text AS tgname, (rule - 'serialize')::text AS rule FROM outbox.rules"
 
 # The database lacks outbox.secret_columns(), so this provides the arguments for its body.
 _BODY = sql_edition.script().partition("FUNCTION outbox.secret_columns(")[2].split("$$")[1]
@@ -50,10 +51,15 @@ DEFERRABLE_KEYS = """
            CASE tgname WHEN '!outbox_capture' THEN format('SELECT outbox.alter_rule(%%L, %%L) IS NOT NULL', name,
                                                           '{"coalesce": false}') END
       FROM rules
-     WHERE NOT rule @> '{"coalesce": true}' AND coalesce(rule ->> 'serialize', 'commit') = 'commit'
+     WHERE NOT rule @> '{"coalesce": true}' AND rule ->> 'lists' IS NULL AND coalesce(rule ->> 'serialize', 'commit') = 'commit'
        AND (SELECT bool_and(condeferrable) FROM pg_constraint
              WHERE conrelid = target AND contype IN ('p', 'u')
                AND conkey <@ ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = target AND rule -> 'entity_id' ? attname))"""
+# It prints no statement, because removing "condition" or "mask" would publish what they hide.
+IGNORED_KEYS = """
+    SELECT 'table ' || name, 'its rule starts to use ' || string_agg(format('"%%s"', key), ', ' ORDER BY key), NULL
+      FROM rules, unnest('{condition, mask, variant, enrich, coalesce, lists}'::text[]) AS key
+     WHERE rule ->> key IS NOT NULL GROUP BY name"""
 SETTINGS = """
     SELECT 'table ' || name, format('"%%s" has %%s', key, entry), NULL
       FROM rules, unnest('{initiator_id_setting, initiator_type_setting}'::text[]) AS key,

@@ -11,11 +11,11 @@ from urllib.parse import quote
 
 from outbox_relay.admin.session import Row
 from outbox_relay.cli.output import BEYOND_PLAIN_ASCII, printable
-from outbox_relay.cli.upgrade.checks import CHECKS
+from outbox_relay.cli.upgrade.checks import CHECKS, OF_SQL_EDITION
 
 UPDATE = "ALTER EXTENSION outbox_relay UPDATE"
 UPDATE_OF_SQL_EDITION = "\\set sql_edition `outbox-relay sql-edition`\n:sql_edition"
-EXPLANATIONS = {check.name: check.explanation for check in CHECKS}
+EXPLANATIONS = {check.name: check.explanation for check in (*CHECKS, *OF_SQL_EDITION)}
 # What format() makes of %I and %L.
 QUOTED = re.compile(r"""(?:"[^"]*")+|E?(?:'[^']*')+""")
 
