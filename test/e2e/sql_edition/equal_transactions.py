@@ -161,7 +161,8 @@ def test_the_sql_and_its_functions_have_the_table_s_schema_as_their_search_path(
     assert both.compared == 2
 
 
-@pytest.mark.parametrize("rule", [{}, {"lists": {"items": {"table": "items", "key": "t_id", "value": "n"}}}], ids=["plain", "lists"])
+@pytest.mark.parametrize("rule", [{}, {"lists": {"items": {"table": "items", "key": "t_id", "value": "n"}}}],
+                         ids=["plain", "lists"])
 def test_an_oversized_event_omits_the_same_values(both, rule):
     both.run("CREATE TABLE t (id int PRIMARY KEY, a text, b text, c text); CREATE TABLE items (t_id int, n int)")
     both.run(call("track", "t", rule | {"watch": ["a", "b", "c"], "exclude": ["c"], "excluded_changes": True}))
@@ -176,6 +177,39 @@ def test_an_oversized_event_omits_the_same_values(both, rule):
         both.run("DELETE FROM items WHERE n < 2")
         assert both.attempt("""SELECT payload::jsonb -> 'omitted', json_array_length(payload #> '{data,items}') FROM outbox.event
                                 WHERE entity_id = '3' ORDER BY id""") == [(None, 10_000), (["items"], None), (["items"], None)]
+
+
+ITEMS = {"lists": {"items": {"table": "items", "key": "t_id", "value": "v"}}}
+CORNERS = {
+    "equal keys with different texts": ("citext", "text", ITEMS, [
+        "INSERT INTO t VALUES ('Ann'); INSERT INTO items VALUES ('ann', 'a')",
+        "INSERT INTO items VALUES ('ann', 'b'), ('ANN', 'c')",
+        "DELETE FROM t"]),
+    "an escape that text cannot hold": ("int", "json", ITEMS, [
+        r"""INSERT INTO t VALUES (1); INSERT INTO items VALUES (1, '"\u0000"'), (1, to_json(repeat('x', 21000)))"""]),
+    "the writer's settings": ("int", "int[]", ITEMS | {"variant": "(now() - (now() - interval '1 day'))::text"}, [
+        "INSERT INTO t VALUES (1); INSERT INTO items VALUES (1, '{1, NULL}')",
+        "SET array_nulls = off; SET IntervalStyle = iso_8601; DELETE FROM items"]),
+    "RESET ALL": ("int", "int", {"coalesce": True}, [
+        "INSERT INTO t VALUES (1); SELECT outbox.emit('a', '1'); RESET ALL; SELECT outbox.emit('a', '2')",
+        "UPDATE t SET n = 1; SELECT outbox.flush(); UPDATE t SET n = 2; RESET ALL; UPDATE t SET n = 3"]),
+    "deferred triggers while capture is off": ("int", "int", {}, [
+        """CREATE FUNCTION next() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+               INSERT INTO items SELECT 1, 2 WHERE NEW.v = 1; UPDATE t SET n = 5 WHERE NEW.v = 2; RETURN NULL; END $$;
+           CREATE CONSTRAINT TRIGGER next AFTER INSERT ON items INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION next();
+           INSERT INTO t VALUES (1)""", "SELECT outbox.capture_off(); INSERT INTO items VALUES (1, 1)"]),
+}
+
+
+@pytest.mark.parametrize("corner", CORNERS)
+def test_corners_give_equal_events(both, corner):
+    key, value, rule, transactions = CORNERS[corner]
+    both.run(f"""CREATE EXTENSION citext; CREATE TABLE t (id {key} PRIMARY KEY, n int);
+                 CREATE TABLE items (t_id {key} REFERENCES t ON DELETE CASCADE, v {value}); {call('track', 't', rule)}""")
+    for transaction in transactions:
+        both.run(f"BEGIN; {transaction}; COMMIT")
+    both.compare()
+    assert both.compared >= len(transactions)
 
 
 def test_a_deferrable_key_coalesces(both):

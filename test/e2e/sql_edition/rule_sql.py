@@ -234,6 +234,30 @@ def test_list_changes_that_no_trigger_sees_are_reported(pg, ann):
     assert health(ann) == ("failing", 'capture disabled: table public.t: table public.tags has replaced that of its list "tags"')
 
 
+def test_a_list_s_writer_holds_up_a_migration_and_its_event_has_the_columns_at_commit(pg, ann):
+    ann.execute("INSERT INTO t VALUES (1)")
+    ann.execute("BEGIN; INSERT INTO tags VALUES (1, 'a')")
+    with pytest.raises(psycopg.errors.LockNotAvailable):
+        roles.run(pg, "ann", "SET lock_timeout = '100ms'; ALTER TABLE t ADD n int")
+    ann.execute("ALTER TABLE t DROP email, ADD n int DEFAULT 7; COMMIT")
+    assert take(ann)[-1] == {"id": 1, "kind": 1, "is_public": True, "n": 7, "tags": ["a"], "name": "bug"}
+
+
+def test_an_old_snapshot_does_not_break_the_rule(pg, ann):
+    ann.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+    roles.run(pg, "ann", "CREATE TABLE copy AS TABLE kinds; DROP TABLE kinds; ALTER TABLE copy RENAME TO kinds")
+    with pytest.raises(psycopg.errors.SerializationFailure):
+        ann.execute(WRITE.format(1))
+    ann.execute(f"ROLLBACK; {WRITE.format(1)}")
+    assert take(ann) == [data(1)]
+
+
+def test_a_backfill_fails_if_the_rule_s_sql_does(ann):
+    ann.execute(f"{WRITE.format(1)}; {call('alter_rule', 't', {'variant': '1 / ($1.id - 1)'})}")
+    with pytest.raises(psycopg.errors.DivisionByZero):
+        ann.execute("SELECT outbox.backfill('t')")
+
+
 def test_untracking_waits_for_the_writer_of_a_list(pg, ann):
     ann.execute("INSERT INTO t VALUES (1)")
     with ThreadPoolExecutor() as pool:

@@ -27,6 +27,7 @@ IF to_regclass('outbox.sql_edition_stage') IS NULL THEN
     CREATE TYPE outbox.row_version AS (
         state        int,       -- see state_sql(); 3 is outside the condition
         entity_id    text,
+        entity_key   text,      -- see entity_key_sql()
         ordering_key text,
         workspace_id text,
         project_id   text,
@@ -75,8 +76,9 @@ DECLARE
     place tid;
 BEGIN
     INSERT INTO outbox.sql_edition_stage
-    VALUES (previous, pg_current_xact_id(), kind, shape, coalesce(after.entity_id, before.entity_id, item.entity_id), before, after,
-            item, initiator, note) RETURNING ctid INTO place;
+    VALUES (previous, pg_current_xact_id(), kind, shape,
+            coalesce(after.entity_key, after.entity_id, before.entity_key, before.entity_id, item.entity_id), before, after, item,
+            initiator, note) RETURNING ctid INTO place;
     IF previous IS NULL THEN
         INSERT INTO outbox.sql_edition_chain VALUES (place);
     END IF;
@@ -143,9 +145,9 @@ DECLARE
     reason CONSTANT text[] := coalesce(outbox.off_note(), CASE WHEN fault IS NOT NULL THEN ARRAY[fault] END);
 BEGIN
     shape.template := NULL;     -- a bulk write stages many of these
-    RETURN CASE WHEN reason IS NOT NULL THEN outbox.stage('skipped', shape, note => reason || operation) END IS NOT NULL;
+    RETURN CASE WHEN reason IS NOT NULL THEN outbox.stage('skipped', shape, note => ARRAY[reason[1], operation]) END IS NOT NULL;
 END $$;
 
-CREATE OR REPLACE FUNCTION outbox.turn_off(reason text) RETURNS text LANGUAGE sql
-RETURN set_config('outbox.off', outbox.stage('off', note => ARRAY[reason]), true);
+CREATE OR REPLACE FUNCTION outbox.turn_off(note text[]) RETURNS text LANGUAGE sql
+RETURN set_config('outbox.off', outbox.stage('off', note => note), true);
 

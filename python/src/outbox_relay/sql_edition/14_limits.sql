@@ -72,13 +72,12 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.names_of_members(members text) RETURNS text[] LANGUAGE sql IMMUTABLE
 RETURN ARRAY(SELECT json_object_keys(concat('{', members, '}')::json));
 
--- Whether one of these members is a list with too many items. Each item takes at least two bytes.
-CREATE OR REPLACE FUNCTION outbox.has_long_list(lists text[]) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
-BEGIN
-    RETURN EXISTS (SELECT FROM unnest(lists) AS list, json_each(CASE WHEN octet_length(list) > 2 * outbox.max_list_items()
-                                                                     THEN concat('{', list, '}')::json END)
-                    WHERE json_array_length(value) > outbox.max_list_items());
-EXCEPTION WHEN data_exception THEN
-    RETURN true;        -- see shortened()
-END $$;
+-- The JSON string with which a member begins. Parsing the whole member would fail on an escape that text cannot hold.
+CREATE OR REPLACE FUNCTION outbox.name_in(member text) RETURNS text LANGUAGE sql IMMUTABLE
+RETURN substring(left(member, 500) FROM '^"(?:[^"[.backslash.]]|[[.backslash.]].)*"');
+
+-- Whether one of these members is a list with too many items.
+CREATE OR REPLACE FUNCTION outbox.has_long_list(lists text[]) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN EXISTS (SELECT FROM unnest(lists) AS list
+                WHERE json_array_length(substr(list, length(outbox.name_in(list)) + 2)::json) > outbox.max_list_items());
 

@@ -62,7 +62,7 @@ END $$;
 -- run under that path, where other roles may create functions. So such SQL runs by itself, and is planned for each call.
 -- "query" has one column, "value", and the inputs $1 and $2.
 CREATE OR REPLACE FUNCTION outbox.evaluate(calls jsonb, query text, type anyelement, new_inputs text[], old_inputs text[])
-    RETURNS anyelement LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    RETURNS anyelement LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET array_nulls = on SET xmloption = content AS $$
 DECLARE
     rival CONSTANT text := outbox.rival_of(calls);
     result record;

@@ -61,11 +61,21 @@ RETURN (SELECT 'ARRAY[' || CASE WHEN jsonb_exists(t.rule, 'excluded_changes')
 CREATE OR REPLACE FUNCTION outbox.input_columns(t outbox.tracking) RETURNS outbox.table_column[] LANGUAGE sql STABLE
 RETURN ARRAY(SELECT c FROM unnest(t.columns) AS c WHERE name = ANY (outbox.row_columns_in(t.expressions - 'condition')));
 
+-- Equal keys can differ in their text, as a citext does, or 1 and 1.0. Changes are then merged and locked by the hash of their
+-- key's type. Null for any other key.
+CREATE OR REPLACE FUNCTION outbox.entity_key_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT format('CASE WHEN num_nulls(%1$s) = 0 THEN hash_record_extended(ROW(%1$s), 0)::text END',
+                      string_agg(outbox.field_sql(source, c), ', '))
+          FROM outbox.columns_in(t, 'entity_id') AS c
+        HAVING NOT bool_and(outbox.casts_plainly(c)) AND bool_and(outbox.casts_plainly(c) OR base_type IN (
+                   SELECT opcintype FROM pg_opclass JOIN pg_am AS am ON am.oid = opcmethod JOIN pg_amproc ON amprocfamily = opcfamily
+                    WHERE amname = 'hash' AND opcdefault AND amproclefttype = opcintype AND amprocnum = 2)));
+
 CREATE OR REPLACE FUNCTION outbox.version_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN CASE WHEN source IS NULL THEN 'NULL::outbox.row_version' ELSE format('ROW(%s)::outbox.row_version', concat_ws(E',\n            ',
     format('CASE WHEN %s THEN %s ELSE 3 END', outbox.condition_sql(source, t), outbox.state_sql(source, t)),
     format('CASE WHEN %s THEN %s ELSE %s END', outbox.condition_sql(source, t), coalesce(outbox.entity_id_sql(source, t), 'NULL'),
-           outbox.key_sql(source, t, 'entity_id')),
+           outbox.key_sql(source, t, 'entity_id')), coalesce(outbox.entity_key_sql(source, t), 'NULL'),
     outbox.key_sql(source, t, 'ordering_key'), outbox.key_sql(source, t, 'workspace_id'), outbox.key_sql(source, t, 'project_id'),
     -- Without coalesce(), the cast would be one for each element, which costs more to prepare.
     (SELECT format('coalesce(ARRAY[%s]::json[])::text[]', string_agg(format('to_json(%s)', outbox.shown_sql(source, c, t.rule)), ', '))
@@ -87,7 +97,8 @@ CREATE OR REPLACE FUNCTION outbox.item_sql(source text, sign int, name text, lis
 RETURN CASE WHEN source IS NULL THEN 'NULL' ELSE (
     SELECT format('CASE WHEN num_nulls(%s) = 0 AND %s THEN ROW(%s, %s, ROW(%L, %s, %s))::outbox.list_item END',
                   string_agg(outbox.field_sql(source, c), ', '), outbox.condition_sql(source, list),
-                  outbox.key_sql(source, list, 'entity_id'), outbox.texts_sql(source, array_agg(c)), item_sql.name,
+                  coalesce(outbox.entity_key_sql(source, list), outbox.key_sql(source, list, 'entity_id')),
+                  outbox.texts_sql(source, array_agg(c)), item_sql.name,
                   outbox.texts_sql(source, ARRAY(SELECT outbox.columns_in(list, 'columns'))), sign)
       FROM outbox.columns_in(list, 'entity_id') AS c) END;
 
@@ -207,15 +218,16 @@ $$;
 --   row      Only the row.
 CREATE OR REPLACE FUNCTION outbox.reader_queries(t outbox.tracking) RETURNS jsonb LANGUAGE sql
 RETURN (SELECT jsonb_strip_nulls(jsonb_build_object(
-            'answers', format('SELECT ROW(NULL, NULL, %s, NULL)::outbox.reading FROM %s, LATERAL %s', fields, changes, source),
+            'answers', format('SELECT ROW(NULL, NULL, NULL, %s, NULL)::outbox.reading FROM %s, LATERAL %s', fields, changes, source),
             'row', CASE WHEN t.rule -> 'entity_id' <> 'null'
-                        THEN format('SELECT ROW(NULL, %s, NULL, NULL, NULL, NULL)::outbox.reading FROM %s', row_sql, changes) END,
+                        THEN format('SELECT ROW(NULL, %s, NULL, NULL, NULL, NULL, NULL)::outbox.reading FROM %s', row_sql, changes) END,
             'edits', CASE WHEN t.lists IS NOT NULL THEN format($$
-                SELECT (SELECT ROW(NULL, version, %s, ARRAY[%s])::outbox.reading FROM %s WHERE has_event)
+                SELECT (SELECT ROW(NULL, version, %L, %s, ARRAY[%s])::outbox.reading FROM %s WHERE has_event)
                   FROM (SELECT key, edits, edited, version, data IS NOT NULL OR (version).state < 2 AS has_event,
                                coalesce((version).inputs, new_inputs) AS new_inputs, coalesce((version).inputs, old_inputs) AS old_inputs
                           FROM (SELECT *, CASE WHEN data IS NULL THEN %s END AS version FROM %s OFFSET 0) AS found) AS outbox_change$$,
-                fields, (SELECT string_agg(outbox.previous_list_sql(name, list), ', ') FROM outbox.lists_of(t)),
+                (outbox.shape_of(t)).template, fields,
+                (SELECT string_agg(outbox.previous_list_sql(name, list), ', ') FROM outbox.lists_of(t)),
                 source, row_sql, changes) END))
           FROM outbox.answers_sql(t),
                format('(SELECT %s FROM %s LIMIT 1)', outbox.version_sql('new_row', t), outbox.lookup_sql(t)) AS row_sql,

@@ -15,6 +15,7 @@ IF to_regtype('outbox.reading') IS NULL THEN
         new_inputs   text[],    -- each is null if its row is missing
         old_inputs   text[],
         entity_id    text,
+        entity_key   text,
         ordering_key text,
         workspace_id text,
         project_id   text,
@@ -28,6 +29,7 @@ IF to_regtype('outbox.reading') IS NULL THEN
     CREATE TYPE outbox.reading AS (
         fault          text,        -- of the rule, if a migration has broken it since the write
         version        outbox.row_version,
+        template       text,        -- of that version, because DDL may have followed the change
         variant        text,
         enriched       text,        -- the members of "enrich"
         lists          text[],      -- one member for each list
@@ -113,8 +115,9 @@ BEGIN
     END IF;
     shown := coalesce(after, before);
     RETURN (operation, shown.key, edits, edited, coalesce(CASE WHEN operation <> 2 THEN row_initiator END, initiator), after.inputs,
-            before.inputs, shown.entity_id, shown.ordering_key, shown.workspace_id, shown.project_id, shown.identity,
-            format(shape.template, VARIADIC array_replace(shown.members, NULL, 'null')), previous, ending, moved, former)::outbox.change;
+            before.inputs, shown.entity_id, shown.entity_key, shown.ordering_key, shown.workspace_id, shown.project_id,
+            shown.identity, format(shape.template, VARIADIC array_replace(shown.members, NULL, 'null')), previous, ending, moved,
+            former)::outbox.change;
 END $$;
 
 -- A deleted entity shows its lists as they were before the transaction, and a new one has no previous lists.
@@ -134,7 +137,7 @@ BEGIN
     IF octet_length(payload) > 2 * outbox.max_list_items() THEN
         IF octet_length(payload) > outbox.max_event_size() OR outbox.has_long_list(r.lists || r.previous_lists) THEN
             RETURN outbox.shortened(payload::json, outbox.names_of_members(c.identity)::text,
-                                    outbox.names_of_members(array_to_string(r.lists, ',')));
+                                    ARRAY(SELECT outbox.name_in(list)::json #>> '{}' FROM unnest(r.lists) AS list));
         END IF;
     END IF;
     RETURN payload;
@@ -200,6 +203,7 @@ BEGIN
             PERFORM outbox.skips(shape, ('{INSERT, UPDATE, DELETE}'::text[])[c.operation], r.fault);
             CONTINUE;
         ELSIF c.data IS NULL THEN
+            shape.template := r.template;
             c := outbox.change_of(shape, r.version, r.version, c.initiator, edited => c.edited);
             CONTINUE WHEN c.operation IS NULL;
         END IF;
@@ -230,7 +234,7 @@ BEGIN
     IF c.operation IS NULL THEN
         RETURN 0;
     ELSIF shape.locks AND shape.coalesces THEN
-        PERFORM outbox.lock_slots(ARRAY[outbox.slot_of(shape.entity, c.entity_id)]);
+        PERFORM outbox.lock_slots(ARRAY[outbox.slot_of(shape.entity, coalesce(c.entity_key, c.entity_id))]);
     ELSIF shape.locks AND (c.old_inputs IS NOT NULL OR c.ordering_key IS NOT NULL OR NOT shape.has_key) THEN
         PERFORM outbox.lock_key_now(shape.entity, coalesce(c.ordering_key, c.entity_id, ''));
     END IF;

@@ -49,7 +49,7 @@ END $$;
 -- The change of an entity whose row is as it was. The reader will provide the row.
 CREATE OR REPLACE FUNCTION outbox.change_of_lists(key text[], edits outbox.list_edit[], edited text[], initiator text[])
     RETURNS outbox.change LANGUAGE sql IMMUTABLE
-RETURN (2, key, edits, edited, initiator, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL)::outbox.change;
+RETURN (2, key, edits, edited, initiator, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL)::outbox.change;
 
 CREATE OR REPLACE FUNCTION outbox.only_change(s outbox.sql_edition_stage) RETURNS outbox.change LANGUAGE sql IMMUTABLE
 RETURN CASE s.kind WHEN 'row' THEN outbox.change_of(s.shape, s.before, s.after, s.initiator)
@@ -113,8 +113,10 @@ RETURN pg_stat_get_xact_tuples_inserted('outbox.sql_edition_stage'::regclass)
      - pg_stat_get_xact_tuples_deleted('outbox.sql_edition_stage'::regclass);
 
 -- The places of the staged rows, newest first. Only a scan finds them all if something has changed the setting, such as RESET ALL.
--- At the commit, the chain then lacks its first row. An earlier flush does not know that row.
-CREATE OR REPLACE FUNCTION outbox.staged_rows(first_row tid, OUT places tid[]) LANGUAGE plpgsql AS $$
+-- At the commit, the chain then lacks its first row. Without that row, as in an earlier flush, the statistics tell.
+--
+-- Events that followed the change of the setting were not staged. They are returned as "late", with those that were.
+CREATE OR REPLACE FUNCTION outbox.staged_rows(first_row tid, OUT places tid[], OUT late bigint[]) LANGUAGE plpgsql AS $$
 BEGIN
     places := ARRAY(
         WITH RECURSIVE chain (place, previous) AS (
@@ -125,8 +127,12 @@ BEGIN
         SELECT place FROM chain OFFSET 1);
     IF first_row = ANY (places) THEN
         RETURN;
-    ELSIF first_row IS NULL AND outbox.most_staged() > cardinality(places)
-          OR EXISTS (SELECT FROM outbox.sql_edition_stage WHERE ctid = first_row) THEN
+    ELSIF outbox.most_staged() <= cardinality(places) AND NOT EXISTS (SELECT FROM outbox.sql_edition_stage WHERE ctid = first_row) THEN
+        RETURN;
+    ELSIF (SELECT count(*) FROM outbox.sql_edition_stage WHERE transaction_id = pg_current_xact_id()) > cardinality(places) THEN
+        WITH taken AS (DELETE FROM outbox.sql_edition_stage WHERE kind = 'event' AND transaction_id = pg_current_xact_id() RETURNING note)
+        SELECT array_agg(id ORDER BY id) INTO late FROM outbox.sql_edition_event
+         WHERE id >= (SELECT min(note[1]::bigint) FROM taken) AND transaction_id = pg_current_xact_id();
         places := ARRAY(SELECT ctid FROM outbox.sql_edition_stage WHERE transaction_id = pg_current_xact_id()
                          ORDER BY cmin::text::bigint DESC);
     END IF;
@@ -191,23 +197,33 @@ BEGIN
     RETURN events;
 END $$;
 
--- Returns the number of events. Those for skipped changes come last. If capture is off, it stays off until the commit.
+-- Returns the number of events. Those for skipped changes come last.
+--
+-- If capture is off, it stays off, also for deferred triggers that are still to fire. That stages a row, and so causes another flush.
+-- The last one finds nothing but that row.
 CREATE OR REPLACE FUNCTION outbox.write_chain(first_row tid) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-    plan record := outbox.plan_flush(outbox.staged_rows(first_row));
-    off CONSTANT text[] := CASE WHEN first_row IS NULL THEN outbox.off_note() END;
+    staged record := outbox.staged_rows(first_row);
+    plan record := outbox.plan_flush(staged.places);
+    off CONSTANT text[] := CASE WHEN outbox.may_be_off() THEN outbox.off_note() END;
     ignored text := set_config('outbox.staged', '', true);
     events bigint;
+    id bigint;
 BEGIN
     ignored := outbox.lock_slots(plan.slots);
     events := outbox.write_in_order(plan.places, plan.may_be_outdated);
+    FOREACH id IN ARRAY coalesce(staged.late, '{}') LOOP
+        events := events + outbox.renumber(id);
+    END LOOP;
     DELETE FROM outbox.sql_edition_stage WHERE ctid = ANY (plan.places) AND kind <> 'skipped';
     GET DIAGNOSTICS ignored := ROW_COUNT;
     IF ignored::bigint < cardinality(plan.places) THEN
         events := events + outbox.write_uncaptured(plan.places);
         DELETE FROM outbox.sql_edition_stage WHERE ctid = ANY (plan.places);
     END IF;
-    ignored := CASE WHEN off IS NOT NULL THEN outbox.turn_off(off[1]) END;
+    IF off IS NOT NULL AND (first_row IS NULL OR off[2] IS NULL OR cardinality(plan.places) > 1) THEN
+        ignored := outbox.turn_off(ARRAY[off[1], CASE WHEN first_row IS NOT NULL THEN 'at commit' END]);
+    END IF;
     RETURN events;
 END $$;
 
@@ -284,7 +300,7 @@ BEGIN
             HINT = 'Say in a sentence why consumers will miss changes.';
     ELSIF outbox.off_note() IS NULL THEN
         PERFORM outbox.flush();
-        PERFORM outbox.turn_off(reason);
+        PERFORM outbox.turn_off(ARRAY[reason]);
     END IF;
 END $$;
 COMMENT ON FUNCTION outbox.capture_off IS

@@ -168,6 +168,13 @@ BEGIN
     END LOOP;
     t := outbox.with_reads(t, target);
     t.fault := outbox.fault_of(t, target);
+    -- An older snapshot lacks new tables and columns. That is no fault of the rule, and must not be stored as one.
+    IF t.fault IS NOT NULL AND current_setting('transaction_isolation') <> 'read committed'
+       AND ('outdated' IN (former_traits, t.traits_of_reads)
+            OR NOT t.reads <@ ARRAY(SELECT oid FROM pg_class WHERE oid = ANY (t.reads))) THEN
+        RAISE serialization_failure USING HINT = 'Retry the transaction.',
+            MESSAGE = format('a table that the rule of %s reads has changed since the snapshot of this transaction', target);
+    END IF;
     -- Nothing has locked the other tables. If one was altered meanwhile, the next write must look again.
     IF former_traits <> outbox.traits_of(former_reads, is_read => true) THEN
         t.traits_of_reads := 'outdated';

@@ -101,7 +101,7 @@ RETURN CASE WHEN t.fault IS NOT NULL THEN format('outbox.skips(%L, %L, %L)', out
 -- What follows the word IF.
 CREATE OR REPLACE FUNCTION outbox.branches_sql(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN coalesce(
-    (SELECT string_agg(' TG_OP = ' || quote_literal(operation) || E' THEN\n        event_type := '
+    (SELECT string_agg(' TG_OP = ' || quote_literal(operation) || E' THEN\n        ignored := '
                        || outbox.call_sql(operation, 'OLD', 'NEW', 'OLD, NEW', t) || ';', E'\n    ELSIF')
        FROM unnest('{INSERT, DELETE, UPDATE}'::text[]) AS operation),
     format($$ TG_OP = 'INSERT' THEN%1$s
@@ -142,6 +142,18 @@ CREATE OR REPLACE FUNCTION outbox.is_current_sql(t outbox.tracking) RETURNS text
 RETURN format('(%s%s)', outbox.has_traits_sql(t), CASE WHEN outbox.needs_rare_settings(t)
     THEN $$ AND current_setting('lc_monetary') = 'C' AND current_setting('IntervalStyle') = 'postgres'$$ END);
 
+-- A rule that coalesces reads its tables only at the commit. Their locks would then come in the opposite order of a migration that
+-- alters the parent and its list, so the first change takes them.
+CREATE OR REPLACE FUNCTION outbox.lock_reads_sql(t outbox.tracking) RETURNS text LANGUAGE sql
+RETURN (SELECT format($$
+    IF current_setting('outbox.locked', true) IS DISTINCT FROM %1$L THEN
+        LOCK TABLE %2$s IN ACCESS SHARE MODE;
+        ignored := set_config('outbox.locked', %1$L, true);
+    END IF;$$, t.function_name, string_agg('ONLY ' || oid::regclass::text, ', ' ORDER BY oid))
+          FROM pg_class
+         WHERE oid = ANY (outbox.relations_of(t) || CASE WHEN t.lists IS NOT NULL THEN outbox.table_with(t.table_identity)::oid END)
+           AND relkind IN ('r', 'p') AND outbox.coalesces(t.rule) AND t.fault IS NULL HAVING count(*) > 0);
+
 -- PL/pgSQL resolves NEW.column only when it reaches the statement, so the branches may name columns that are gone.
 -- The tracking stands in the branch of TRUNCATE, where it costs a row nothing.
 -- Its apostrophes are JSON escapes, so that the next one ends it.
@@ -154,6 +166,7 @@ DECLARE
     event_id uuid;
     event_type text;
     statements jsonb;
+    ignored text;
 BEGIN
     IF TG_OP = 'TRUNCATE' THEN
         PERFORM E'Tracking:%3$s';
@@ -174,7 +187,7 @@ BEGIN
         ELSIF outbox.skips(%8$L, TG_OP) THEN
             RETURN NULL;
         END IF;
-    END IF;
+    END IF;%9$s
     IF%5$s
     END IF;%6$s
     RETURN NULL;
@@ -182,7 +195,7 @@ END$$, target::oid, format('outbox.%I()', t.function_name), replace(to_jsonb(t):
     outbox.is_current_sql(t),
     outbox.branches_sql(t),
     E'\n    PERFORM outbox.warn_of_guess(TG_RELID, ' || quote_literal(coalesce(t.fault, t.warning)) || ');',
-    ', ' || outbox.reads_sql(t), outbox.shape_of(t));
+    ', ' || outbox.reads_sql(t), outbox.shape_of(t), CASE WHEN outbox.has_reader(t) THEN outbox.lock_reads_sql(t) END);
 
 -- Two transactions cannot replace one function at once, so each takes this advisory lock first. Its upper half is the OID of
 -- the events' table, to stay apart from the application's locks.

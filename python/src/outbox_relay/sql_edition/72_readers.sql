@@ -36,12 +36,13 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION outbox.with_fault(fault text) RETURNS outbox.reading[] LANGUAGE sql IMMUTABLE
-RETURN ARRAY[(fault, NULL, NULL, NULL, NULL, NULL)::outbox.reading];
+RETURN ARRAY[(fault, NULL, NULL, NULL, NULL, NULL, NULL)::outbox.reading];
 
 -- A change has its inputs as text, which the type of their column may no longer accept. The rule has another shape then.
 CREATE OR REPLACE FUNCTION outbox.read_dynamically(queries jsonb, question text, target oid, changes outbox.change[], shape_id bigint,
                                                    OUT readings outbox.reading[])
-    LANGUAGE plpgsql SET lc_monetary = 'C' SET IntervalStyle = 'postgres' AS $$
+    LANGUAGE plpgsql SET lc_monetary = 'C' SET IntervalStyle = 'postgres' SET lc_numeric = 'C' SET lc_time = 'C' SET array_nulls = on
+    SET xmloption = content AS $$
 BEGIN
     IF queries ? 'fault' THEN
         readings := outbox.with_fault(queries ->> 'fault');
@@ -140,24 +141,33 @@ BEGIN
         ELSE
             statements := outbox.current_list_statements(%1$L, TG_RELID);
         END IF;
-        PERFORM outbox.capture_list_dynamically(%1$L, statements -> TG_ARGV[0], TG_OP, OLD, NEW);%5$s
+        PERFORM outbox.capture_list_dynamically(%1$L, statements -> TG_ARGV[0], TG_OP, OLD, NEW);
+        RETURN NULL;
+    END IF;%6$s
+    IF%5$s
     END IF;
     RETURN NULL;
 END$$, format('outbox.%I()', t.function_name), outbox.reads_sql(t), outbox.is_current_sql(t), t.reads, (
-    SELECT string_agg(format($$
-    ELSIF TG_ARGV[0] = %L AND TG_OP = %L THEN
-        ignored := %s;$$, name, operation, outbox.list_statement(operation, 'OLD', 'NEW', name, list, t)), '')
-      FROM outbox.lists_of(t), unnest('{INSERT, DELETE, UPDATE}'::text[]) AS operation));
+    SELECT string_agg(format($$ TG_ARGV[0] = %L AND TG_OP = %L THEN
+        ignored := %s;$$, name, operation, outbox.list_statement(operation, 'OLD', 'NEW', name, list, t)), E'\n    ELSIF')
+      FROM outbox.lists_of(t), unnest('{INSERT, DELETE, UPDATE}'::text[]) AS operation), outbox.lock_reads_sql(t));
 
--- Changing a locale is slow, and matters only to the functions that format or parse values.
+-- Each setting costs every transaction, so the reader has only those that its SQL may depend on. A variant seldom does.
+CREATE OR REPLACE FUNCTION outbox.reader_settings(t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN CASE WHEN t.rule -> 'enrich' <> 'null' OR outbox.needs_rare_settings(t)
+                 OR (t.expressions #> '{variant,parts}')::text ~ 'to_|age[^a-z]|interval|money|xml| - |NULL[,}]'
+                 OR jsonb_exists(t.expressions -> 'variant', 'calls')
+                 OR EXISTS (SELECT FROM pg_class WHERE oid = ANY (t.reads) AND relkind = 'v')
+                 OR EXISTS (SELECT FROM (SELECT * FROM unnest(outbox.input_columns(t))
+                                         UNION SELECT c.* FROM outbox.lists_of(t), outbox.columns_in(list, 'columns') AS c) AS c
+                              JOIN pg_type AS y ON y.oid = base_type WHERE typcategory = 'A' OR typname = 'xml')
+            THEN outbox.rare_settings() || $$ SET lc_numeric = 'C' SET lc_time = 'C' SET array_nulls = on SET xmloption = content$$ END;
+
 CREATE OR REPLACE FUNCTION outbox.write_siblings(target regclass, t outbox.tracking) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF outbox.has_reader(t) THEN
-        PERFORM outbox.create_function(outbox.sibling_of(t.function_name, 'read') || '(text, oid, outbox.change[], bigint)', concat(
-            'outbox.reading[]', CASE WHEN t.rule -> 'enrich' <> 'null' OR outbox.needs_rare_settings(t) THEN outbox.rare_settings() END,
-            CASE WHEN t.expressions::text ~ 'calls|to_(char|number|date|timestamp)'
-                                          OR EXISTS (SELECT FROM pg_class WHERE oid = ANY (t.reads) AND relkind = 'v')
-                                     THEN $sql$ SET lc_numeric = 'C' SET lc_time = 'C'$sql$ END), outbox.reader_body_sql(target, t));
+        PERFORM outbox.create_function(outbox.sibling_of(t.function_name, 'read') || '(text, oid, outbox.change[], bigint)',
+                                       concat('outbox.reading[]', outbox.reader_settings(t)), outbox.reader_body_sql(target, t));
     END IF;
     IF t.lists IS NOT NULL THEN
         PERFORM outbox.create_function(outbox.sibling_of(t.function_name, 'lists') || '()', outbox.trigger_options(t),

@@ -152,5 +152,6 @@ CREATE OR REPLACE FUNCTION outbox.metrics() RETURNS text LANGUAGE sql SECURITY D
                             CASE max(severity) WHEN 'failing' THEN 2 WHEN 'degraded' THEN 1 ELSE 0 END), '# EOF', '')
       FROM (SELECT DISTINCT severity, problem FROM outbox.problems()) AS kinds
 $$;
-COMMENT ON FUNCTION outbox.metrics IS 'Returns the backlog, the size of the kept events, the health and its problems in the text format of OpenMetrics.';
+COMMENT ON FUNCTION outbox.metrics IS
+    'Returns the backlog, the size of the kept events, the health and its problems in the text format of OpenMetrics.';
 

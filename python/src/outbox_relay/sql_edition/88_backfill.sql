@@ -68,8 +68,10 @@ DECLARE
     locked CONSTANT text := format('(VALUES %s) AS keys, LATERAL (SELECT * FROM %s WHERE %s FOR SHARE %s) AS new_row',
                                    outbox.constants_sql(target, t, keys), outbox.table_sql(target),
                                    outbox.comparison_sql(target, t, '=', '(keys.*)'), CASE WHEN NOT waits THEN 'NOWAIT' END);
+    shape outbox.shape := outbox.shape_of(t);
     event_type text;
 BEGIN
+    shape.verbs[1] := 'snapshot';
     t.rule := t.rule || '{"verbs": {"insert": "snapshot"}, "initiator_id_setting": null, "initiator_type_setting": null}';
     PERFORM outbox.check_event_type((t.rule ->> 'prefix') || '.snapshot');
     event_type := outbox.event_type_sql('INSERT', NULL, 'new_row', t);
@@ -77,7 +79,7 @@ BEGIN
     EXECUTE CASE WHEN outbox.has_reader(t)
                  THEN format($sql$SELECT count(outbox.lock_and_write(%1$L, outbox.change_of(%1$L, NULL, %2$s, ARRAY[%3$s, 'USER']), $1))
                                     FROM %4$s$sql$,
-                             outbox.shape_of(t), outbox.version_sql('new_row', t), outbox.initiator_id_sql('new_row', t), locked)
+                             shape, outbox.version_sql('new_row', t), outbox.initiator_id_sql('new_row', t), locked)
                  ELSE format('%s WHERE %s IS NOT NULL',
                              outbox.insert_from_sql('INSERT', NULL, 'new_row', locked, 'id, event_type, headers',
                                                     format('outbox.next_id(), %s, $1', event_type), t), event_type) END
@@ -119,6 +121,7 @@ BEGIN
             HINT = 'Send its rows with outbox.emit().';
     ELSIF filter IS NOT NULL THEN
         filtered := outbox.record_sql(target, 'where', filter);
+        PERFORM outbox.refuse_obstacle(target, outbox.rival_of(filtered -> 'calls'));
         filtered := coalesce(t.expressions -> 'condition', '{}') || filtered || jsonb_build_object(
             'parts', coalesce((t.expressions #> '{condition,parts}') || '" AND "', '[]') || (filtered -> 'parts'));
         t.expressions := coalesce(t.expressions, '{}') || jsonb_build_object('condition', filtered);
