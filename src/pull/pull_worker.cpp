@@ -248,9 +248,7 @@ milliseconds PullWorker::work_or_report()
 
 milliseconds PullWorker::work()
 {
-    // A user who has raised the limit may send a large row again immediately.
-    if (Clock::now() - plan_loaded_at_ >= plan_interval ||
-        plan_.max_row_bytes != pg::settings::kilobytes(pg::settings::max_message_size))
+    if (Clock::now() - plan_loaded_at_ >= plan_interval)
         load_plan();
     if (!source_) {
         connect();
@@ -276,6 +274,11 @@ milliseconds PullWorker::read_and_move()
 {
     const SourceTable::Batch batch = plan_.keeps_rows() ? kept_.read(*source_) : source_->read(SourceTable::max_rows);
     schedule_.note_search(batch.search_time);
+    attend(); // a user who has raised the limit may send a large row again immediately
+    if (plan_.max_row_bytes != pg::settings::kilobytes(pg::settings::max_message_size)) {
+        load_plan();
+        return 0ms;
+    }
     if (batch.rows.empty())
         rereads_ = 0;
     else if (log_has_room())

@@ -136,7 +136,7 @@ std::string SourceTable::read_statement(bool with_fields, std::optional<std::int
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (with_fields && is_read(field))
             fields[field] = "source." + plan_.columns[field];
-    if (with_fields && plan_.keeps_rows() && !is_read(ColumnMap::event_id)) // see limited_field()
+    if (plan_.keeps_rows() && !is_read(ColumnMap::event_id)) // see limited_field()
         fields[ColumnMap::event_id] = "source.event_id";
     std::vector<std::string> order = shape_.order;
     if (order != shape_.key) // the rows of a transaction can have the same time
@@ -400,6 +400,8 @@ std::vector<SourceRow> SourceTable::salvage_first_row(std::optional<std::int64_t
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (is_read(field) && !salvage_field(row, field))
             return {};
+    if (!row.is_too_large && !is_read(ColumnMap::event_id)) // see limited_field()
+        row.fields[ColumnMap::event_id].reset();
     return {std::move(row)};
 }
 

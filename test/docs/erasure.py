@@ -202,6 +202,28 @@ def test_with_a_managed_database_no_copy_remains_on_either_server(start_installe
         assert tables_with(pg, r"ann@ex|her secret|her birthday|author_id\W+7\M") == [] and tables_with(pg, "his remark")
 
 
+@pytest.mark.long
+def test_a_deletion_that_was_too_large_to_pull_is_listed_and_kept(start_installed, make_server):
+    name, views, _, delete, _, deliver, discard, *_ = examples("how-to/erasure.md")
+    source = sql_edition.install(sql_edition.stock_server(make_server))
+    roles.run(source, "ann", SCHEMA.split("-- Its error")[0] + """INSERT INTO users VALUES (7, repeat('x', 100000));
+              INSERT INTO comments VALUES (2, 7, repeat('x', 100000)), (1, 70, repeat('x', 100000))""")
+    sql_edition.add_puller(source)
+    second = start_installed(outbox_relay__max_message_size="64kB")
+    second.execute("""CREATE FUNCTION accept(event jsonb) RETURNS int RETURN 0;
+                      SELECT outbox.create_relay('easy', '{"handler": "accept"}')""")
+    sql_edition.apply_config(second, pulls={"app": sql_edition.pull_entry(source.port)})
+    dead = "SELECT payload::json ->> 'event_type', payload::json ->> 'entity_id' FROM outbox.dead_letters ORDER BY 1"
+    wait_until(lambda: len(second.execute(dead)) == 3)
+    with psql_session(source, "ann") as run:
+        run(name + delete)
+        wait_until(lambda: len(second.execute(dead)) == 5)
+        run(f'\\connect "{second.dsn()}"\n{views}')
+        assert sorted(row[1] for row in run(deliver)) == ["comments.deleted", "users.deleted"]
+        run(discard)
+    assert second.execute(dead) == [("comments.created", "1"), ("comments.deleted", "2"), ("users.deleted", "7")]
+
+
 def test_the_planner_keeps_no_sample_of_events_and_the_update_removes_those_it_has(make_server):
     samples = "SELECT DISTINCT tablename FROM pg_stats AS s WHERE schemaname = 'outbox' AND s::text ~ 'ann@' ORDER BY 1"
     pg = install_catalog(make_server(outbox_relay__databases="none").start(), LATEST)

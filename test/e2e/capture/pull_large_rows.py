@@ -186,16 +186,37 @@ def test_the_sql_edition_keeps_a_large_event_beyond_keep_for(pg, edition, option
 
 
 @pytest.mark.long
+def test_the_sql_edition_keeps_a_large_event_with_an_unreadable_field(pg, make_server):
+    edition = sql_edition.stock_server(make_server)
+    edition.execute("ALTER DATABASE postgres RENAME TO former", dbname="template1")
+    edition.execute("CREATE DATABASE postgres ENCODING 'WIN1252' LOCALE 'C' TEMPLATE template0", dbname="template1")
+    sql_edition.add_puller(sql_edition.install(edition))
+    edition.execute(EVENT.format(f"repeat('x', {2 * MB})") + r"; UPDATE outbox.sql_edition_event SET entity_id = E'a\x81'")
+    edition.execute(EVENT.format(2))
+    pull_edition(pg, edition, columns={"event_id": None})
+    wait_pull(pg, "(state, pulled) = ('idle', 1)")
+    wait_until(lambda: kept_sizes(edition) == [2 * MB + 2])
+
+
+@pytest.mark.long
 def test_a_new_second_server_finds_a_large_kept_event_and_the_manual_s_steps_deliver_it(pg, edition):
     edition.execute(";".join(EVENT.format(value) for value in (1, f"repeat('x', {2 * MB})", 3)) + ";" + sql_edition.KEEP_EVENTS)
     pull_edition(pg, edition)
     wait_until(lambda: kept_sizes(edition) == [2 * MB + 2])
     assert payloads(pg) == ["1", "3"]
     event_id = pg.value("SELECT payload::json ->> 'event_id' FROM outbox.dead_letters WHERE error ~ 'sql_edition_kept'")
+    steps = blocks(section("reference/outbox-tables.md", "#### Large rows"))
+    measure, send_again = (text.replace("…", event_id) for _, text in steps)
+    assert edition.value(measure) == 2 * MB + 2
+    edition.execute(send_again)     # too early
+    wait_until(lambda: len(kept_sizes(edition)) == 2)
+    pg.execute(blocks(section("how-to/troubleshooting.md", "## pull failures"))[0][1])
+    assert len(dead(pg)) == 2
+    time.sleep(2)       # for the longest pause between two polls
     pg.set(outbox_relay__max_message_size="3MB")
-    ((_, send_again),) = blocks(section("reference/outbox-tables.md", "#### Large rows"))
-    edition.execute(send_again.replace("…", event_id))
+    edition.execute(send_again)
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event WHERE event_id = %s", (event_id,)))
+    assert pg.execute("SELECT dead, duplicates FROM outbox.pull_stats()") == [(2, 0)]
     pg.execute("SELECT outbox.discard_dead('pull', 'public.app', older_than => '0')")
     wait_until(lambda: kept_sizes(edition) == [], 30)
 
