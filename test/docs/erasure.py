@@ -54,6 +54,13 @@ def without_resend(step):
     return "\n".join(line for line in step.splitlines() if "outbox.resend" not in line)
 
 
+def repair_deliver_and_discard(pg, run, deliver, discard):
+    pg.execute("CREATE OR REPLACE FUNCTION refuse(event jsonb) RETURNS int RETURN 0")
+    run(deliver)
+    wait_until(lambda: not run(without_resend(deliver)), interval=0.3)
+    run(discard)
+
+
 def skip_transactions(pg, next_number):
     wait_until(lambda: pg.value(NEXT_TRANSACTION) >= next_number, interval=0)
 
@@ -107,10 +114,7 @@ def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, r
         assert dead_letters(pg, 2, "%.deleted") == deletions
 
         receiver.answer = lambda request: (200, {}, CUT_OFF)
-        pg.execute("CREATE OR REPLACE FUNCTION refuse(event jsonb) RETURNS int RETURN 0")
-        run(deliver)
-        wait_until(lambda: not run(list_undelivered), interval=0.3)
-        run(discard)
+        repair_deliver_and_discard(pg, run, deliver, discard)
         pg.set(outbox_relay__retention="1s")
         wait_until(lambda: [count for _, count in run(find)] == ["0"] * 11, 60, interval=0.3)
     assert tables_with(pg, r"ann@ex|Ann Lee\M|her secret|her birthday|author_id\W+7\M") == []
@@ -148,10 +152,7 @@ def test_an_anonymizing_update_is_kept_and_waited_for_and_a_backfill_forgets_the
         run(discard)    # too early
         assert dead_letters(pg, 3) == needed
 
-        pg.execute("CREATE OR REPLACE FUNCTION refuse(event jsonb) RETURNS int RETURN 0")
-        run(deliver)
-        wait_until(lambda: not run(list_undelivered), interval=0.3)
-        run(discard)
+        repair_deliver_and_discard(pg, run, deliver, discard)
         assert run(find)[-1] == ["job", "0"]
     wait_until(lambda: pg.value("SELECT delivered FROM outbox.destinations WHERE name = 'picky'") == 3)
     assert pg.execute("SELECT options ->> 'where' FROM outbox.jobs ORDER BY job_id") == [(None,), ("email = 'bob@example.org'",)]
@@ -189,10 +190,7 @@ def test_with_a_managed_database_no_copy_remains_on_either_server(start_installe
         assert run(find)[0][0] == "bye"
         run(unschedule)
         assert sorted(row[1] for row in run(list_undelivered) if row[4] == "dead") == ["forget", "votes.deleted"]
-        second.execute("CREATE OR REPLACE FUNCTION refuse(event jsonb) RETURNS int RETURN 0")
-        run(deliver)
-        wait_until(lambda: not run(list_undelivered), interval=0.3)
-        run(discard)
+        repair_deliver_and_discard(second, run, deliver, discard)
         second.set(outbox_relay__retention="1s")
         wait_until(lambda: [count for _, count in run(find)] == ["0"] * 11, 60, interval=0.3)
 
