@@ -2,7 +2,7 @@
 --
 -- A row version is a composite value, so IS NULL on it would look at its fields. Its state is null exactly if it is missing.
 --
--- PL/pgSQL prepares each expression anew in every transaction, with all its branches. What is rare therefore stands behind an IF.
+-- PL/pgSQL prepares each expression again in every transaction, with all its branches. Rare cases are therefore behind an IF.
 
 IF to_regtype('outbox.reading') IS NULL THEN
     -- An event, but for what the reader adds. If only a list has changed, it has just the first fields until the row is read.
