@@ -233,7 +233,10 @@ void Housekeeping::truncate()
         } catch (const pg::Error &error) {
             if (!passes_by_itself(error))
                 throw;
-            worker::notes::add(is_locked, lock_retry);
+            // On a full disk, writers gain more from the space than they lose by the wait. An operator's queries of
+            // outbox.health() could otherwise be in the way of one attempt after another.
+            if (worker::has_disk_room())
+                worker::notes::add(is_locked, lock_retry);
             has_locked_slice_ = true;
         }
     }
