@@ -147,6 +147,9 @@ class Recipe:
             "SELECT count(*) FROM outbox.webhook_delivery WHERE first_failed_at IS NOT NULL") == refused, 120)
         return len(self.receiver.requests) - before, time.monotonic() - began
 
+    def set_linger(self, milliseconds):
+        self.pg.execute("SELECT outbox.alter_webhook('search', jsonb_build_object('linger', %s))", (milliseconds,))
+
     def run_cases(self):
         self.step(LOAD.format(id=1, rows=60))
         refuse, change = f"UPDATE issues SET name = {REFUSED.format()}", "UPDATE issues SET name = to_jsonb(random()::text)"
@@ -154,8 +157,11 @@ class Recipe:
         self.step(f"{change} WHERE id = 61")
         costs["a replay"] = self.step("""SELECT outbox.replay('outbox.webhooks', '{"webhook": "search", "from": "1 hour ago"}')""")
         self.assert_healthy_and_equal()
+        # One request must have them all. A request without any success begins an outage, in which the rest are single probes.
+        self.set_linger(10000)
         costs["1,000 refused documents"] = self.step(
             f"INSERT INTO issues SELECT i, {REFUSED.format()} FROM generate_series(1001, 2000) AS i", refused=1000)
+        self.set_linger(250)
         self.step(f"{change} WHERE id > 1000")
         self.assert_healthy_and_equal()
         return costs
