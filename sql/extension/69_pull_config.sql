@@ -30,6 +30,31 @@ CREATE OR REPLACE FUNCTION outbox.pull_entries() RETURNS TABLE (name text, entry
 $$;
 COMMENT ON FUNCTION outbox.pull_entries IS 'Internal. The part of outbox.config_entries() that concerns pulls.';
 
+CREATE OR REPLACE FUNCTION outbox.parse_connection_url(url text) RETURNS jsonb
+    LANGUAGE c STABLE STRICT SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_parse_connection_url';
+COMMENT ON FUNCTION outbox.parse_connection_url IS 'Internal. The parameters that libpq finds in a URL. Null if the URL is invalid.';
+
+-- Entries are compared in this form, so that a URL equals what was stored for it, and its password counts as a secret.
+CREATE OR REPLACE FUNCTION outbox.normalize_pull_entry(name text, entry jsonb) RETURNS jsonb
+    LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    login CONSTANT jsonb := CASE jsonb_typeof(entry -> 'connection') WHEN 'object' THEN entry -> 'connection'
+                                 WHEN 'string' THEN outbox.parse_connection_url(entry ->> 'connection') END;
+BEGIN
+    IF login IS NULL THEN
+        RAISE invalid_parameter_value
+            USING MESSAGE = format('pulls."%s": "connection" is not a valid URL or an object of libpq''s parameters', left(name, 100)),
+                  HINT = 'Write postgres://user:password@host/dbname?sslmode=require, or {"host": "...", "dbname": "...", "user": "..."}. '
+                         'In a URL, percent-encode the password (%40 for @, %2F for /, %25 for %), and use only parameters of libpq.';
+    END IF;
+    RETURN entry || jsonb_build_object('connection', login - '{password, sslpassword}'::text[])
+                 || jsonb_strip_nulls(jsonb_build_object('password', coalesce(entry ->> 'password', login ->> 'password'),
+                                                         'sslpassword', coalesce(entry ->> 'sslpassword', login ->> 'sslpassword')));
+END
+$$;
+COMMENT ON FUNCTION outbox.normalize_pull_entry IS 'Internal. Makes a pull''s "connection" an object, with its passwords beside it.';
+
 CREATE OR REPLACE FUNCTION outbox.replace_foreign_options(object text, present text[], wanted jsonb) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -66,9 +91,6 @@ BEGIN
     IF entry IS NULL THEN
         PERFORM outbox.untrack(table_name::regclass);
         RETURN;
-    ELSIF jsonb_typeof(entry -> 'connection') IS DISTINCT FROM 'object' THEN
-        RAISE invalid_parameter_value USING MESSAGE = '"connection" must be an object of libpq''s parameters',
-              HINT = 'An example is {"host": "db.example.com", "dbname": "app", "user": "relay"}. Put "password" beside it.';
     ELSIF octet_length(name) > 63 THEN
         RAISE name_too_long USING MESSAGE = 'the name has more than 63 bytes', HINT = 'It becomes the name of a foreign table.';
     -- A destination that is added later gets none of the pulled events, and the source would then delete them.

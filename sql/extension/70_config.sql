@@ -130,7 +130,7 @@ BEGIN
         PERFORM outbox.alter_inbox(name, changes) WHERE options <> old - no_options;
         PERFORM outbox.pause_destination('inbox', name, reason) WHERE starts_paused;
     WHEN 'pulls' THEN
-        IF old ? 'password' AND NOT new ? 'password' AND jsonb_typeof(new -> 'connection') = 'object' THEN
+        IF old ? 'password' AND NOT new ? 'password' THEN
             RAISE invalid_parameter_value USING MESSAGE = 'the stored "password" would be sent to another host',
                   HINT = 'Give "password" in the entry, or remove it with null.';
         END IF;
@@ -160,7 +160,7 @@ COMMENT ON FUNCTION outbox.apply_config_entry IS 'Internal. Creates, alters or d
 CREATE OR REPLACE FUNCTION outbox.config_differences(config jsonb, prune boolean) RETURNS TABLE (section text, name text, old jsonb, new jsonb)
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH given AS (
-        SELECT s.key AS section, e.value AS entry,
+        SELECT s.key AS section, CASE s.key WHEN 'pulls' THEN outbox.normalize_pull_entry(e.key, e.value) ELSE e.value END AS entry,
                coalesce(CASE s.key WHEN 'pulls' THEN substring(e.key FROM '^public[.]([^.]+)$') END, e.key) AS name
           FROM jsonb_each(jsonb_strip_nulls(jsonb_build_object('archive', jsonb_build_object('', config -> 'archive'))) || config - 'archive') AS s,
                jsonb_each(s.value) AS e

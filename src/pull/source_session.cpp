@@ -77,7 +77,7 @@ SourceSession::SourceSession(const SourceLogin &login, Attend attend) : attend_(
 
 void SourceSession::connect(const transport::SqlConnection::Target &target)
 {
-    const auto create = reinterpret_cast<transport::SqlConnection::Factory>(pg::load_module("libpq"));
+    const auto create = reinterpret_cast<transport::Libpq::Entry>(pg::load_module("libpq"))()->create;
     const auto step = [](const auto &call) {
         const transport::BoundResolver bounds(Clock::now() + lookup_patience);
         return with_source_errors("could not connect to the source: ", call);

@@ -52,7 +52,7 @@ void require_former_primary(const std::string &upstream)
 {
     const auto deadline = steady_clock::now() + answer_time;
     const transport::BoundResolver bounds(deadline);
-    const auto create = reinterpret_cast<SqlConnection::Factory>(pg::load_module("libpq"));
+    const auto create = reinterpret_cast<transport::Libpq::Entry>(pg::load_module("libpq"))()->create;
     // The standby's role may be allowed nothing but replication, and a password file knows it by that database.
     const std::unique_ptr<SqlConnection> connection(create({upstream,
                                                             {{"replication", "true"},

@@ -325,11 +325,29 @@ SqlConnection::Wants LibpqConnection::receive()
     return unsent > 0 ? Wants::either : Wants::reading;
 }
 
-} // namespace
-
-OUTBOX_MODULE_EXPORT SqlConnection *OUTBOX_MODULE_ENTRY(const SqlConnection::Target &target)
+SqlConnection *create_connection(const SqlConnection::Target &target)
 {
     return new LibpqConnection(target);
+}
+
+std::optional<SqlConnection::Parameters> parse_connection_string(const std::string &text)
+{
+    const Options options(PQconninfoParse(text.c_str(), nullptr));
+    if (!options)
+        return {};
+    SqlConnection::Parameters parameters;
+    for (const PQconninfoOption *option = options.get(); option->keyword != nullptr; ++option)
+        if (option->val != nullptr)
+            parameters.emplace_back(option->keyword, option->val);
+    return parameters;
+}
+
+} // namespace
+
+OUTBOX_MODULE_EXPORT const Libpq *OUTBOX_MODULE_ENTRY()
+{
+    static constexpr Libpq libpq{create_connection, parse_connection_string};
+    return &libpq;
 }
 
 } // namespace outbox::transport

@@ -31,13 +31,13 @@ class SqlConnection {
         std::vector<std::string> arguments = {};
         std::function<void(Row)> take = {}; // empty: its rows are dropped
     };
+    using Parameters = std::vector<std::pair<std::string, std::string>>;
     struct Target {
         std::string connection_string;
         // libpq's keywords, which override that string. Unknown keywords are ignored, and the last value wins.
-        std::vector<std::pair<std::string, std::string>> parameters;
+        Parameters parameters;
         bool operator==(const Target &) const = default;
     };
-    using Factory = SqlConnection *(*)(const Target &);
     // What socket() must be ready for before the next call.
     enum class Wants : std::uint8_t { nothing, reading, writing, either };
 
@@ -55,6 +55,14 @@ class SqlConnection {
     // Continues them, and passes on the rows that have arrived.
     virtual Wants receive() = 0;
     virtual int socket() const = 0;
+};
+
+// What the module's entry function returns.
+struct Libpq {
+    using Entry = const Libpq *(*)();
+    SqlConnection *(*create)(const SqlConnection::Target &target);
+    // The parameters that a connection string sets. Nothing: it is invalid. libpq's reason can quote the password.
+    std::optional<SqlConnection::Parameters> (*parse)(const std::string &connection_string);
 };
 
 } // namespace outbox::transport

@@ -247,8 +247,8 @@ def test_the_configuration_alters_and_ends_a_pull_and_refuses_one_that_would_kee
     source.execute("REVOKE USAGE ON SCHEMA outbox FROM relay")
     with pytest.raises(psycopg.errors.FdwError, match=r"(?s)permission denied.*grant_access\('ROLE', 'pull'\)"):
         apply_config(pg, pulls={"other": pull_entry(source.port)})
-    with pytest.raises(psycopg.errors.InvalidParameterValue, match='"connection" must be an object'):
-        apply_config(pg, pulls={"other": {"connection": "postgres://db"}})
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match='"connection" is not a valid URL or an object'):
+        apply_config(pg, pulls={"other": {"connection": 5432}})
 
 
 def test_a_file_without_a_destination_starts_no_pull(make_server, source, broker):
