@@ -15,8 +15,11 @@ CREATE OR REPLACE FUNCTION outbox.pull_entries() RETURNS TABLE (name text, entry
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT name, jsonb_strip_nulls(jsonb_build_object('connection', login - secret_keys, 'server', nullif(srvname::text, name),
                                                       'paused', CASE WHEN paused_at IS NOT NULL THEN coalesce(pause_reason, '') END))
-                 || options - 'columns' || CASE WHEN columns IS NULL THEN '{}' ELSE jsonb_build_object('columns', columns) END,
-           (SELECT coalesce(jsonb_object_agg(key, value), '{}') FROM jsonb_each(login) WHERE key = ANY (secret_keys))
+                 || options - '{columns, credentials_command}'::text[]
+                 || CASE WHEN columns IS NULL THEN '{}' ELSE jsonb_build_object('columns', columns) END,
+           -- A missing secret is null, so that outbox.apply_config() reports when it is added.
+           jsonb_build_object('password', login -> 'password', 'sslpassword', login -> 'sslpassword',
+                              'credentials_command', options -> 'credentials_command')
       FROM outbox.pull JOIN pg_class AS c ON c.oid = target JOIN pg_namespace AS n ON n.oid = relnamespace
       JOIN pg_foreign_table ON ftrelid = target JOIN pg_foreign_server AS s ON s.oid = ftserver,
            LATERAL (VALUES (concat(CASE WHEN nspname <> 'public' OR relname ~ '[.]' THEN nspname || '.' END, relname),
@@ -128,6 +131,9 @@ BEGIN
                                            login - ARRAY(SELECT jsonb_object_keys(login - of_user)))
        FROM pg_foreign_server AS s JOIN pg_user_mappings ON srvid = s.oid JOIN pg_class AS c ON relowner = umuser
       WHERE s.srvname = server AND c.oid = table_name::regclass;
+    IF entry -> 'credentials_command' = 'null' THEN
+        entry := entry - 'credentials_command';
+    END IF;
     IF NOT outbox.adopt(table_name::regclass, entry - '{connection, server, password, sslpassword, paused}'::text[]) ? 'keep_for' THEN
         RAISE invalid_parameter_value USING MESSAGE = '"keep_for" must be positive',
               HINT = 'The configuration has only pulls that keep their rows. For any other, call outbox.adopt().';

@@ -44,7 +44,9 @@ CREATE OR REPLACE FUNCTION outbox.config_document(secrets boolean, is_export boo
     WITH waiting AS (SELECT CASE kind WHEN 'inbox' THEN 'inboxes' ELSE kind || 's' END, name FROM outbox.roles_needed())
     SELECT '{"relays": {}, "webhooks": {}, "inboxes": {}, "schemas": {}, "archive": null}'
            || coalesce(jsonb_object_agg(section, CASE section WHEN 'archive' THEN entries -> '' ELSE entries END), '{}')
-      FROM (SELECT section, jsonb_object_agg(name, CASE WHEN $1 THEN shown || e.secrets ELSE shown END) AS entries
+      FROM (SELECT section, jsonb_object_agg(name, CASE WHEN NOT $1 THEN shown
+                                                        WHEN is_export AND section = 'pulls' THEN shown || jsonb_strip_nulls(e.secrets)
+                                                        ELSE shown || e.secrets END) AS entries
               FROM outbox.config_entries() AS e,
                    LATERAL (SELECT CASE WHEN is_export AND entry ->> 'role' IN (SELECT rolname FROM pg_roles WHERE rolsuper)
                                              AND ((section, name) IN (TABLE waiting) OR coalesce(entry ->> 'handler', entry ->> 'transform')
@@ -130,9 +132,12 @@ BEGIN
         PERFORM outbox.alter_inbox(name, changes) WHERE options <> old - no_options;
         PERFORM outbox.pause_destination('inbox', name, reason) WHERE starts_paused;
     WHEN 'pulls' THEN
-        IF old ? 'password' AND NOT new ? 'password' THEN
+        IF old ->> 'password' IS NOT NULL AND NOT new ? 'password' THEN
             RAISE invalid_parameter_value USING MESSAGE = 'the stored "password" would be sent to another host',
                   HINT = 'Give "password" in the entry, or remove it with null.';
+        ELSIF old ->> 'credentials_command' IS NOT NULL AND NOT new ? 'credentials_command' THEN
+            RAISE invalid_parameter_value USING MESSAGE = 'the password of the stored "credentials_command" would be sent to another host',
+                  HINT = 'Give "credentials_command" in the entry, or remove it with null.';
         END IF;
         PERFORM outbox.apply_pull_entry(name, new, starts_paused, reason);
     WHEN 'webhooks' THEN
@@ -176,14 +181,17 @@ CREATE OR REPLACE FUNCTION outbox.config_differences(config jsonb, prune boolean
            LATERAL (SELECT CASE section WHEN 'pulls' THEN '{"keep_for": 172800}' || given.entry ELSE given.entry - kept END,
                            present.secrets - kept) AS r (wanted, stored),
            -- Secrets that the entry lacks are kept. An old secret belongs to its successor, and a password to its host.
+           -- A password and a command replace each other, because a command that was kept would override the new password.
            LATERAL (SELECT present.entry - kept || stored,
                            CASE WHEN present.entry IS NULL THEN wanted
                                 WHEN section = 'archive' AND wanted <> '{}' THEN wanted
                                 WHEN section IN ('relays', 'inboxes') THEN wanted - 'start'
+                                WHEN section = 'pulls' AND coalesce(wanted ->> 'password', wanted ->> 'credentials_command') IS NOT NULL
+                                THEN stored || '{"password": null, "credentials_command": null}' || wanted
                                 WHEN section = 'pulls'
                                      AND EXISTS (SELECT FROM unnest('{host, hostaddr, port}'::text[]) AS key
                                                   WHERE wanted -> 'connection' ->> key IS DISTINCT FROM present.entry -> 'connection' ->> key)
-                                THEN stored - 'password' || wanted
+                                THEN stored - '{password, credentials_command}'::text[] || wanted
                                 WHEN wanted -> 'secret' <> stored -> 'secret' THEN stored - '{old_secret, old_secret_until}'::text[] || wanted
                                 ELSE stored || wanted END) AS e (old, new)
      WHERE (given.entry IS NOT NULL OR prune AND config ? section)

@@ -124,6 +124,9 @@ CREATE TABLE outbox.slice_release (
     released_at timestamptz
 );
 
+ALTER TABLE outbox.pull ADD CONSTRAINT command_takes_pg_execute_server_program
+    CHECK (options ->> 'credentials_command' IS NULL OR pg_has_role('pg_execute_server_program', 'USAGE'));
+
 -- Dumps now include this table, so a restore may write to it.
 CREATE OR REPLACE TRIGGER skip_replicated_row BEFORE INSERT OR UPDATE OR DELETE ON outbox.capture_failure
     FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');

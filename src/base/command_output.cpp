@@ -17,6 +17,7 @@ using Clock = std::chrono::steady_clock;
 using namespace std::chrono_literals;
 
 constexpr auto exit_poll = 5ms;
+constexpr auto attend_interval = 100ms;
 
 std::chrono::milliseconds time_left(Clock::time_point deadline)
 {
@@ -28,15 +29,16 @@ std::chrono::milliseconds time_left(Clock::time_point deadline)
     throw std::runtime_error("the command did not end in time");
 }
 
-std::string read_all(int output, Clock::time_point deadline, std::size_t limit)
+std::string read_all(int output, Clock::time_point deadline, std::size_t limit, const std::function<void()> &attend)
 {
     std::string text;
     for (;;) {
+        attend();
         pollfd wanted{output, POLLIN, 0};
-        const int ready = ::poll(&wanted, 1, static_cast<int>(time_left(deadline).count()));
-        if (ready == 0)
+        const int ready = ::poll(&wanted, 1, static_cast<int>(std::min(time_left(deadline), attend_interval).count()));
+        if (ready == 0 && time_left(deadline) == 0ms)
             throw_late();
-        if (ready < 0 && errno == EINTR)
+        if (ready == 0 || (ready < 0 && errno == EINTR))
             continue;
         char buffer[4096];
         const ssize_t size = ::read(output, buffer, sizeof buffer);
@@ -53,11 +55,13 @@ std::string read_all(int output, Clock::time_point deadline, std::size_t limit)
 
 } // namespace
 
-std::string command_output(const std::string &command, Clock::time_point deadline, std::size_t limit)
+std::string command_output(const std::string &command, Clock::time_point deadline, std::size_t limit,
+                           const std::function<void()> &attend)
 {
     ChildProcess child(command, ChildProcess::Pipe::from_it);
-    std::string text = read_all(child.pipe(), deadline, limit);
+    std::string text = read_all(child.pipe(), deadline, limit, attend);
     while (!child.succeeded()) {
+        attend();
         if (time_left(deadline) == 0ms)
             throw_late();
         ::usleep(std::chrono::microseconds(exit_poll).count());

@@ -21,6 +21,7 @@ bool may_have_secret(const char *text)
                                "alter_webhook",
                                "apply_config",
                                "archive_to",
+                               "credentials_command",
                                "outbox_relay.amqp_url",
                                "outbox_relay.webhook_proxy",
                                "user mapping",

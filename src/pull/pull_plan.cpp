@@ -12,6 +12,7 @@ extern "C" {
 #include "catalog/pg_class.h"
 #include "commands/defrem.h"
 #include "foreign/foreign.h"
+#include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -58,12 +59,26 @@ std::vector<std::string> quoted_remote_columns(Oid table, List *columns)
     return names;
 }
 
+// The server's owner chooses the host that gets the command's password, and the table's owner chooses the user.
+void check_command_privileges(Oid table_owner, Oid server_owner)
+{
+    if (!pg::call([] { return superuser(); }))
+        throw pg::Error(R"(only a superuser may set "credentials_command")", ERRCODE_INSUFFICIENT_PRIVILEGE,
+                        R"(Use the option "password" of the user mapping.)");
+    if (!pg::call([&] { return superuser_arg(table_owner) && superuser_arg(server_owner); }))
+        throw relay::OptionError(
+            R"(the foreign table and its server must belong to a superuser, because of "credentials_command")",
+            "Check the server's options, and then use ALTER SERVER and ALTER FOREIGN TABLE ... OWNER TO.");
+}
+
 // The rules are those of postgres_fdw: without a password, the source might trust the server's operating system user.
 void add_connection(Plan &plan, Oid table, Oid server_id)
 {
     const Oid owner =
         pg::call([&] { return GetSysCacheOid1(RELOID, Anum_pg_class_relowner, ObjectIdGetDatum(table)); });
     const ForeignServer *server = pg::call([&] { return GetForeignServer(server_id); });
+    if (!plan.login.credentials_command.empty())
+        check_command_privileges(owner, server->owner);
     const UserMapping *mapping = pg::call([&] { return GetUserMapping(owner, server_id); });
     plan.owner = pg::call([&] { return GetUserNameFromId(owner, false); });
     plan.server = pg::utf8(server->servername);
@@ -137,6 +152,8 @@ Plan make_plan(const capture::Adoption &adoption)
     const Oid table = adoption.table;
     const ForeignTable *foreign = pg::call([&] { return GetForeignTable(table); });
     Plan plan;
+    if (adoption.credentials_command != nullptr)
+        plan.login.credentials_command = adoption.credentials_command;
     add_connection(plan, table, foreign->serverid);
     plan.table = pg::utf8(pg::call([&] {
         return quote_qualified_identifier(

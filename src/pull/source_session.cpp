@@ -1,11 +1,15 @@
 #include "pull/source_session.hpp"
 
+#include "base/option_error.hpp"
 #include "pg/guard.hpp"
 #include "pg/modules.hpp"
+#include "pg/settings.hpp"
+#include "relay/broker/credentials.hpp"
 #include "transport/addresses.hpp"
 #include "worker/waits.hpp"
 
 extern "C" {
+#include "miscadmin.h"
 #include "storage/latch.h"
 }
 
@@ -65,11 +69,30 @@ auto with_source_errors(const std::string &prefix, F &&call)
 
 constexpr const char *query_failed = "a query failed at the source: ";
 
+std::string printed_password(const std::string &command, const SourceSession::Attend &attend)
+{
+    const auto deadline = Clock::now() + std::chrono::milliseconds(pg::settings::connect_timeout);
+    std::string password = relay::read_credentials_text({.file = {}, .command = command}, deadline, [&] {
+        // The server would exit without unwinding, and so leave the command running.
+        if (ProcDiePending)
+            throw pg::Error("credentials_command: the session is ending", ERRCODE_ADMIN_SHUTDOWN);
+        attend();
+    });
+    password.erase(password.find_last_not_of("\r\n") + 1);
+    if (password.empty() || password.find('\n') != std::string::npos)
+        throw relay::OptionError("credentials_command: the command did not print exactly one line",
+                                 "It must print only the password. Send other output to its standard error.");
+    return password;
+}
+
 } // namespace
 
 SourceSession::SourceSession(const SourceLogin &login, Attend attend) : attend_(std::move(attend))
 {
-    connect(login.target);
+    transport::SqlConnection::Target target = login.target;
+    if (!login.credentials_command.empty())
+        target.parameters.emplace_back("password", printed_password(login.credentials_command, attend_));
+    connect(target);
     if (login.requires_password && !connection_->used_password())
         throw SourceError("the source did not ask for the password",
                           "Require a password at the source, or let a superuser set password_required to false.");

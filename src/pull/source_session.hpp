@@ -38,6 +38,7 @@ class GiantValue : public UnreadableValue {
 struct SourceLogin {
     transport::SqlConnection::Target target;
     bool requires_password = true;
+    std::string credentials_command = {}; // prints the password; "": the target has it
     bool operator==(const SourceLogin &) const = default;
 };
 
@@ -48,7 +49,7 @@ class SourceSession {
     // Called after each wait, at least once a second. It may throw to give up.
     using Attend = std::function<void()>;
 
-    // All throw SourceError, pg::Error, and what `attend` throws.
+    // All throw SourceError, pg::Error, and what `attend` throws. A credentials_command that fails is an OptionError.
     SourceSession(const SourceLogin &login, Attend attend);
     // Runs the statements in a transaction of their own.
     void run(std::vector<Statement> statements);

@@ -4,7 +4,10 @@
 CREATE TABLE outbox.pull (
     pull_id      integer     PRIMARY KEY DEFAULT nextval('outbox.relay_id'),
     target       regclass    NOT NULL UNIQUE,
-    options      jsonb       NOT NULL,
+    options      jsonb       NOT NULL
+        -- The right to write to all tables does not include the right to run programs on the server.
+        CONSTRAINT command_takes_pg_execute_server_program
+        CHECK (options ->> 'credentials_command' IS NULL OR pg_has_role('pg_execute_server_program', 'USAGE')),
     log_id       uuid        NOT NULL,
     created_at   timestamptz NOT NULL DEFAULT now(),
     paused_at    timestamptz,

@@ -283,6 +283,9 @@ std::string adopt(Adoption adoption, const std::string &options)
     if (adoption.max_poll_delay)
         throw relay::OptionError("option \"max_poll_delay\" applies only to a foreign table",
                                  "Omit it: a local table is not polled.");
+    if (adoption.credentials_command != nullptr)
+        throw relay::OptionError("option \"credentials_command\" applies only to a foreign table",
+                                 "Omit it: a local table needs no password.");
     if (adoption.keep_for || adoption.map.columns[ColumnMap::transaction_id] != nullptr)
         throw relay::OptionError(R"(option "keep_for" and field "transaction_id" apply only to a foreign table)",
                                  "Omit them: the event of a local row is written in the row's own transaction.");

@@ -71,9 +71,15 @@ void set_keep_for(Adoption &adoption, const Option &option)
     adoption.keep_for.emplace(relay::whole_number(option, "seconds", 0, thirty_days));
 }
 
+void set_credentials_command(Adoption &adoption, const Option &option)
+{
+    adoption.credentials_command = pg::call([&] { return pstrdup(option.text.c_str()); });
+}
+
 constexpr relay::KnownOption<Adoption> known_options[] = {
     {"carry_over", "boolean", [](Adoption &to, const Option &from) { to.carry_over = relay::truth(from); }},
     {"columns", "object", set_columns},
+    {"credentials_command", "string", set_credentials_command},
     {"deduplicate", "boolean", [](Adoption &to, const Option &from) { to.map.deduplicate = relay::truth(from); }},
     {"keep_for", "number", set_keep_for},
     {"keep_rows", "boolean", [](Adoption &to, const Option &from) { to.map.keep_rows = relay::truth(from); }},

@@ -13,6 +13,7 @@ struct Adoption : Backlog {
     std::optional<bool> carry_over;
     std::optional<std::chrono::milliseconds> max_poll_delay; // of a foreign table
     std::optional<std::chrono::seconds> keep_for;            // of the SQL edition's
+    const char *credentials_command;                         // of a foreign table, in UTF-8
 };
 
 // Applies the options (JSON) to the detected columns, and checks the result. Throws OptionError, pg::Error.

@@ -4,6 +4,7 @@
 #include "relay/broker/credentials_text.hpp"
 #include "base/option_error.hpp"
 #include "base/file_kind.hpp"
+#include "pg/guard.hpp"
 
 #include <fstream>
 #include <iterator>
@@ -39,10 +40,12 @@ std::string file_text(const std::string &path, const std::string &prefix)
 }
 
 std::string printed_text(const std::string &command, const std::string &prefix,
-                         std::chrono::steady_clock::time_point deadline)
+                         std::chrono::steady_clock::time_point deadline, const std::function<void()> &attend)
 {
     try {
-        return command_output(command, deadline, longest);
+        return command_output(command, deadline, longest, attend);
+    } catch (const pg::Error &) {
+        throw; // a cancel, which is no fault of the command
     } catch (const std::runtime_error &error) {
         throw OptionError(
             prefix + "credentials_command: " + error.what(),
@@ -52,9 +55,10 @@ std::string printed_text(const std::string &command, const std::string &prefix,
 
 } // namespace
 
-std::string read_credentials_text(const CredentialsSource &source, std::chrono::steady_clock::time_point deadline)
+std::string read_credentials_text(const CredentialsSource &source, std::chrono::steady_clock::time_point deadline,
+                                  const std::function<void()> &attend)
 {
-    std::string text = source.file.empty() ? printed_text(source.command, source.prefix, deadline)
+    std::string text = source.file.empty() ? printed_text(source.command, source.prefix, deadline, attend)
                                            : file_text(source.file, source.prefix);
     const int valid = pg_encoding_verifymbstr(PG_UTF8, text.data(), static_cast<int>(text.size()));
     if (valid < std::ssize(text))

@@ -7,13 +7,16 @@
 #include "transport/amqp/amqp_url.hpp"
 
 #include <chrono>
+#include <functional>
 #include <string>
 
 namespace outbox::relay {
 
 // The content of the file, or the output of the command: valid UTF-8, without a byte order mark. Needs no transaction.
-// Throws OptionError.
-std::string read_credentials_text(const CredentialsSource &source, std::chrono::steady_clock::time_point deadline);
+// Throws OptionError, and what `attend` throws, which is called while the command runs.
+std::string read_credentials_text(
+    const CredentialsSource &source, std::chrono::steady_clock::time_point deadline,
+    const std::function<void()> &attend = [] {});
 
 // Puts them into the URL. Throws OptionError.
 void read_credentials(const CredentialsSource &source, std::chrono::steady_clock::time_point deadline,

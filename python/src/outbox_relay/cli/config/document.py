@@ -16,7 +16,7 @@ VARIABLE = re.compile(r"\$\$\{|\$\{(?:([A-Za-z_][A-Za-z0-9_]*)\})?")
 # As a shell or Kubernetes would write it. Taken literally, it would become a secret that anyone can guess.
 OTHER_VARIABLE = re.compile(r"(\w+ )?\$\(?[A-Z_][A-Z0-9_]*\)?")
 NOT_TEXT = re.compile(r"[\x00\ud800-\udfff]")
-SECRET_KEYS = {"url", "secret", "old_secret", "headers", "auth", "command", "password", "sslpassword"}
+SECRET_KEYS = {"url", "secret", "old_secret", "headers", "auth", "command", "credentials_command", "password", "sslpassword"}
 QUOTED = re.compile(r'(?<!\w)".*?(?:"(?=[\s:,.;]|$)|$)', re.DOTALL)
 WORD = re.compile(r"\w{4,}")
 
