@@ -9,6 +9,9 @@ from harness.pages import blocks, section
 
 FOLDER = "python/src/outbox_relay/sql_edition"
 SCRIPT = "".join(part.read_text(encoding="utf-8") for part in sorted(build.SOURCE.glob(f"{FOLDER}/*.sql")))
+# A pull waits until its server has one.
+DESTINATION = """CREATE FUNCTION ignore_event(event jsonb) RETURNS void LANGUAGE sql AS '';
+                 SELECT outbox.create_relay('ignoring', '{"handler": "ignore_event"}')"""
 # What a puller does at the source.
 PULLERS_LOCK = "SELECT pg_advisory_xact_lock(1868722040, 'outbox.sql_edition_event'::regclass::int)"
 KEEP_EVENTS = """SELECT outbox.keep_events(array_agg(xmin ORDER BY id), array_agg(id ORDER BY id),

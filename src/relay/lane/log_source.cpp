@@ -156,13 +156,15 @@ bool LogSource::read(std::size_t room)
                     has_overtaken ? reader.position().done : reader.position().newest(), reader_.rereading());
     for (Claim &claim : chunk_)
         intake_.add(std::move(claim), now.wall);
+    const bool has_open_window = reader_.position().open || reader.position().open;
     reader_ = std::move(reader);
     ledger_.add_filtered(passed.filtered);
     caught_up_ = end == log::WindowReader::Chunk::all_read;
     read_at_ = now.steady;
     pace_.count_read(now.steady, passed.other_lanes);
-    // Without a record, the events passed over would count as backlog.
-    if (passed.filtered.total() > 0 || passed.other_lanes || reader_.at_limit() || reader_.position().open)
+    // Without a record, the events passed over would count as backlog. So would the rest of a window that this read has
+    // closed without finding another event.
+    if (passed.filtered.total() > 0 || passed.other_lanes || reader_.at_limit() || has_open_window)
         lane_.place.progress_recorded = false;
     chunk_.empty() ? poll_.found_nothing() : poll_.found();
     return !chunk_.empty();

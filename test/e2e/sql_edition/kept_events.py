@@ -78,6 +78,15 @@ def test_an_empty_server_with_the_exported_file_delivers_what_the_lost_one_had_n
     assert problems(source, "1 s") == problems(second) == {}
 
 
+def test_rows_are_released_if_the_last_read_of_a_lane_is_a_full_batch(source, set_up):
+    pg = set_up()
+    pg.execute(f"{sql_edition.DESTINATION}, outbox.pause_destination('relay', 'ignoring'), outbox.drop_webhook('crm')")
+    emit(source, 1, 1000)
+    wait_until(lambda: len(kept(source)) == 1000)
+    pg.execute("SELECT outbox.resume_destination('relay', 'ignoring')")
+    wait_kept(source, [])
+
+
 def test_a_dead_letter_keeps_only_its_own_row(source, set_up, receiver):
     receiver.answer = lambda request: 400 if request.json["payload"]["n"] == 2 else 200
     pg = set_up()
