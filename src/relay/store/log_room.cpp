@@ -7,14 +7,15 @@ namespace outbox::relay {
 
 // - The disk keeps room for several batches of the largest size, with their WAL.
 // - A log without a free slice is no danger while it is small. That happens when a relay is paused for days.
+// - A pull asks five times a second. With AND instead of CASE, the planner would look for all problems first.
 std::string nearby_common_limit()
 {
     static pg::Query<std::string> select(R"sql(
         SELECT 'the disk of the log has less than 128 MB free' WHERE outbox.free_disk_space('outbox.event_0') < 128 * 1024 * 1024
         UNION ALL
         SELECT 'the log is above outbox_relay.retention_size, and no slice can be removed'
-         WHERE outbox.log_size() > pg_size_bytes(current_setting('outbox_relay.retention_size'))
-           AND EXISTS (SELECT FROM outbox.database_problems() WHERE problem = 'log full')
+         WHERE CASE WHEN outbox.log_size() > pg_size_bytes(current_setting('outbox_relay.retention_size'))
+                    THEN EXISTS (SELECT FROM outbox.database_problems() WHERE problem = 'log full') END
          LIMIT 1)sql");
     static pg::Query<std::string> select_for_webhooks(R"sql(
         SELECT 'a critical webhook is near max_retained' FROM outbox.webhooks_near_limit() JOIN outbox.webhooks USING (webhook_id)

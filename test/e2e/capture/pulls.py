@@ -255,3 +255,15 @@ def test_a_copy_takes_no_rows_until_it_is_adopted_again(pg, source, copy):
     assert problems(pg, dbname="copy")["pull paused"] == "degraded" and not pg.pids("outbox_relay pull")
     adopt(pg, dbname="copy")
     wait_pull(pg, "pulled = 1", dbname="copy")
+
+
+def test_a_pull_does_not_look_for_the_problems_of_a_small_log(pg, source):
+    calls = "SELECT coalesce(sum(calls), 0) FROM pg_stat_user_functions WHERE funcname = %s"
+    pg.set(track_functions="all")
+    prepare(pg, source)
+    adopt(pg)
+    insert(source, 1)
+    wait_drained(source)
+    pg.execute("SELECT outbox.untrack('remote.outbox')")
+    wait_until(lambda: not pg.pids("outbox_relay pull"))
+    assert pg.value(calls, ("free_disk_space",)) > 0 == pg.value(calls, ("database_problems",))
