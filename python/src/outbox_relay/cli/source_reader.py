@@ -37,8 +37,10 @@ PAGE = f"""
       FROM (TABLE kept UNION ALL TABLE waiting) AS e ORDER BY pull_order, id"""
 WITHOUT_SEEN = """
     SELECT (%(unseen)s::int8multirange - range_agg(int8range(id, id + 1)))::text AS unseen FROM unnest(%(ids)s::bigint[]) AS id"""
+# outbox.lift_ids() makes the sequence jump over the range that contains this number.
 WITHOUT_MISSED = """
-    SELECT (unseen - settled)::text AS unseen, (SELECT sum(upper(ids) - lower(ids)) FROM unnest(unseen * settled) AS ids) AS missed
+    SELECT (unseen - settled)::text AS unseen,
+           (SELECT sum(upper(ids) - lower(ids)) FROM unnest(unseen * settled) AS ids WHERE NOT ids @> 1000000000000000) AS missed
       FROM (VALUES (%(unseen)s::int8multirange, int8multirange(int8range(NULL, %(last_id)s, '(]')))) AS v (unseen, settled)"""
 
 

@@ -7,6 +7,10 @@ RETURN encode(overlay(uuid_send(gen_random_uuid())
                       PLACING int8send(((date_part('epoch', clock_timestamp()) * 1000)::bigint << 16) | x'7000'::bigint)
                       FROM 1), 'hex')::uuid;
 
+-- A number that is higher than any that a counter has reached from an earlier result, also in another copy of this database.
+CREATE OR REPLACE FUNCTION outbox.clock_number() RETURNS bigint LANGUAGE sql
+RETURN (date_part('epoch', clock_timestamp()) * 1000000)::bigint;
+
 IF NOT is_update THEN
     -- An AFTER trigger takes its id while the transaction holds the row's lock, so the ids of one row ascend in commit order.
     -- That needs CACHE 1. outbox.adopt() recognizes the table by its name.
@@ -53,6 +57,22 @@ BEGIN
     END IF;
 END $$;
 
+-- Logical replication and some dumps move the waiting events without the sequence. New events would then collide with them,
+-- or overtake them. So a sequence that is near its start is set to the clock, and this returns its next value.
+--
+-- Only the first of the writers that race here may set it. The error releases the lock, which would otherwise last until the
+-- commit, and could cause a deadlock.
+CREATE OR REPLACE FUNCTION outbox.lift_ids() RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM pg_advisory_xact_lock('outbox.sql_edition_event_id_seq'::regclass::bigint << 32);
+    IF nextval('outbox.sql_edition_event_id_seq') < 1000000000000000 THEN
+        PERFORM setval('outbox.sql_edition_event_id_seq', outbox.clock_number());
+    END IF;
+    RAISE no_data_found;
+EXCEPTION WHEN no_data_found THEN
+    RETURN nextval('outbox.sql_edition_event_id_seq');
+END $$;
+
 -- The id of a new event. Doctrine and PDO take lastval() for the ID of the row that they have inserted, so it must not
 -- change. It returns what this session has last set or read in the sequence that it has last advanced.
 CREATE OR REPLACE FUNCTION outbox.next_id() RETURNS bigint LANGUAGE plpgsql AS $$
@@ -67,14 +87,17 @@ BEGIN
         NULL;
     END;
     id := nextval('outbox.sql_edition_event_id_seq');
-    -- Each expression has a fixed cost, so this is one. CASE evaluates its condition first.
-    ignored := CASE WHEN callers_value IS NULL THEN NULL
-                    WHEN nextval('outbox.lastval') IS NOT NULL THEN setval('outbox.lastval', callers_value) END;
-    IF id % 10000 = 0 OR current_setting('outbox.staged', true) <> '' THEN
-        PERFORM outbox.warn_of_backlog() WHERE id % 10000 = 0;
+    -- Each expression has a fixed cost, so the usual call has few. CASE evaluates its condition first.
+    IF id % 10000 = 0 OR id < 1000000000000000 OR current_setting('outbox.staged', true) <> '' THEN
+        IF id % 10000 = 0 OR id < 1000000000000000 THEN
+            PERFORM outbox.warn_of_backlog();
+            id := CASE WHEN id < 1000000000000000 THEN outbox.lift_ids() ELSE id END;
+        END IF;
         -- The event must follow the staged changes, so the flush gives it a later id.
         ignored := CASE WHEN outbox.last_staged() IS NOT NULL THEN length(outbox.stage('event', note => ARRAY[id::text])) END;
     END IF;
+    ignored := CASE WHEN callers_value IS NULL THEN NULL
+                    WHEN nextval('outbox.lastval') IS NOT NULL THEN setval('outbox.lastval', callers_value) END;
     RETURN id;
 END $$;
 
@@ -177,11 +200,11 @@ BEGIN
     END IF;
     PERFORM outbox.check_event_type(event_type);
     event_id := coalesce(event_id, outbox.new_event_id());
-    INSERT INTO outbox.sql_edition_event (id, event_id, event_type, entity_type, entity_id, ordering_key, payload, workspace_id,
-                                          project_id, initiator_id, initiator_type, schema_version, headers, has_given_id)
+    INSERT INTO outbox.sql_edition_event AS e (id, event_id, event_type, entity_type, entity_id, ordering_key, payload, workspace_id,
+                                               project_id, initiator_id, initiator_type, schema_version, headers, has_given_id)
     VALUES (outbox.next_id(), event_id, event_type, entity_type, entity_id, ordering_key, payload, workspace_id,
             project_id, initiator_id, coalesce(initiator_type, 'USER'), schema_version, outbox.checked_headers(headers), has_given_id)
-        ON CONFLICT DO NOTHING;
+        ON CONFLICT ((e.event_id)) WHERE e.has_given_id DO NOTHING;
     RETURN event_id;
 END $$;
 COMMENT ON FUNCTION outbox.emit IS 'Writes a custom event in the current transaction, and returns its ID.';

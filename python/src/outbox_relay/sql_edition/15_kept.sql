@@ -43,7 +43,7 @@ CREATE OR REPLACE FUNCTION outbox.keep_events(xmins xid[], ids bigint[], seen bi
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
     SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
 DECLARE
-    base CONSTANT bigint := greatest(seen, (date_part('epoch', clock_timestamp()) * 1000000)::bigint);
+    base CONSTANT bigint := greatest(seen, outbox.clock_number());
     highest bigint;
 BEGIN
     PERFORM pg_advisory_xact_lock('outbox.sql_edition_kept'::regclass::bigint << 32);

@@ -132,13 +132,15 @@ COMMENT ON FUNCTION outbox.health IS 'Returns the status ok, degraded or failing
 
 -- monitoring/sql_exporter.yaml reads this, and so serves a source as it is.
 --
--- The cost must not grow with the backlog, so more than 1,000 events are estimated from the range of their IDs.
+-- The cost must not grow with the backlog, so more than 1,000 events are estimated from the range of their IDs. If that includes
+-- a jump of outbox.lift_ids(), the size of the table limits the estimate.
 CREATE OR REPLACE FUNCTION outbox.metrics() RETURNS text LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH oldest AS MATERIALIZED (
         SELECT id, created_at FROM outbox.sql_edition_event ORDER BY id LIMIT 1001
     ), gauges (name, value) AS (VALUES
         ('backlog', (SELECT CASE WHEN count(*) <= 1000 THEN count(*)
-                                 ELSE (SELECT id FROM outbox.sql_edition_event ORDER BY id DESC LIMIT 1) - min(id) + 1 END FROM oldest)),
+                                 ELSE least((SELECT id FROM outbox.sql_edition_event ORDER BY id DESC LIMIT 1) - min(id) + 1,
+                                            pg_relation_size('outbox.sql_edition_event') / 64) END FROM oldest)),
         ('oldest_pending_seconds', (SELECT greatest(extract(epoch FROM clock_timestamp() - min(created_at)), 0) FROM oldest)),
         ('kept_bytes', pg_total_relation_size('outbox.sql_edition_kept'))
     )
