@@ -13,7 +13,7 @@ SCRIPT = "".join(part.read_text(encoding="utf-8") for part in sorted(build.SOURC
 DESTINATION = """CREATE FUNCTION ignore_event(event jsonb) RETURNS void LANGUAGE sql AS '';
                  SELECT outbox.create_relay('ignoring', '{"handler": "ignore_event"}')"""
 # What a puller does at the source.
-PULLERS_LOCK = "SELECT pg_advisory_xact_lock(1868722040, 'outbox.sql_edition_event'::regclass::int)"
+CLAIM_LEASE = """SELECT answer FROM outbox.claim_lease('another', NULL, '{}')"""
 KEEP_EVENTS = """SELECT outbox.keep_events(array_agg(xmin ORDER BY id), array_agg(id ORDER BY id),
                                            (SELECT coalesce(max(pull_order), 0) FROM outbox.sql_edition_kept))
                    FROM outbox.sql_edition_event"""

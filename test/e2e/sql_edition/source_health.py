@@ -5,7 +5,7 @@ import pytest
 
 from harness import roles, sql_edition
 from harness.pages import blocks, problem_sections
-from harness.sql_edition import KEEP_EVENTS, PULLERS_LOCK, SCRIPT, call
+from harness.sql_edition import CLAIM_LEASE, KEEP_EVENTS, SCRIPT, call
 
 TABLE = "CREATE TABLE {0} (id int PRIMARY KEY, note text DEFAULT 'VALUE') {1}; SELECT outbox.track('{0}');"
 
@@ -34,11 +34,9 @@ def test_events_that_no_second_server_takes_or_delivers_are_reported(pg):
     assert status == "failing" and reason.startswith("pull stalled: ") and "no puller" in reason and "VALUE" not in reason
     pg.execute(KEEP_EVENTS)
     assert (problems(pg), problems(pg, "0")) == ([], [("failing", "no puller")])
-    with pg.connect() as puller, puller.transaction():
-        puller.execute(PULLERS_LOCK)
-        assert problems(pg, "0") == []
-        pg.execute("UPDATE outbox.sql_edition_kept SET pulled_at = now() - interval '8 days'")
-        assert problems(pg) == [("degraded", "old kept events")]
+    assert pg.value(CLAIM_LEASE) == "granted" and problems(pg, "0") == []
+    pg.execute("UPDATE outbox.sql_edition_kept SET pulled_at = now() - interval '8 days'")
+    assert problems(pg) == [("degraded", "old kept events")]
     with pytest.raises(psycopg.errors.NullValueNotAllowed):
         pg.execute("SELECT outbox.health(NULL)")
 

@@ -7,9 +7,10 @@ DECLARE
         "testing": ["EXECUTE ON FUNCTION outbox.flush", "SELECT ON outbox.event"],
         "backup": ["SELECT ON outbox.sql_edition_event, outbox.sql_edition_kept, outbox.sql_edition_backfill",
                    "SELECT ON outbox.sql_edition_stage, outbox.sql_edition_chain, outbox.sql_edition_lock, outbox.sql_edition_salt",
-                   "SELECT ON outbox.sql_edition_event_id_seq, outbox.lastval"],
+                   "SELECT ON outbox.sql_edition_lease, outbox.sql_edition_destination, outbox.sql_edition_event_id_seq, outbox.lastval"],
         "pull": ["SELECT, DELETE ON outbox.sql_edition_event, outbox.sql_edition_kept", "SELECT ON outbox.sql_edition_event_id_seq",
-                 "EXECUTE ON FUNCTION outbox.keep_events, outbox.capture_problems"],
+                 "EXECUTE ON FUNCTION outbox.claim_lease, outbox.check_lease, outbox.release_lease, outbox.keep_events",
+                 "EXECUTE ON FUNCTION outbox.capture_problems"],
         "operator": ["EXECUTE ON FUNCTION outbox.health, outbox.problems, outbox.metrics, outbox.rule_of",
                      "SELECT ON outbox.rules, outbox.event, outbox.sql_edition_kept, outbox.sql_edition_event_id_seq"],
         "migration": [], "webhooks": []}';

@@ -84,17 +84,14 @@ $$;
 -- It reads one row of each table of events, so its cost does not depend on the backlog.
 --
 -- While a puller is connected, the second server judges the kept events. This database does not know its option keep_for, so
--- it reports only an age far beyond that option's default. A standby cannot see the puller's lock, and assumes that it is held.
+-- it reports only an age far beyond that option's default. A standby may lag behind the beats, and assumes that they go on.
 CREATE OR REPLACE FUNCTION outbox.problems(max_delay interval DEFAULT '5 minutes', OUT severity text, OUT problem text,
                                            OUT relay text, OUT lane smallint, OUT detail text) RETURNS SETOF record
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET IntervalStyle = 'postgres' AS $$
     WITH state AS MATERIALIZED (
         SELECT clock_timestamp() - (SELECT created_at FROM outbox.sql_edition_event ORDER BY id LIMIT 1) AS waited,
                clock_timestamp() - (SELECT pulled_at FROM outbox.sql_edition_kept ORDER BY pull_order LIMIT 1) AS kept,
-               pg_is_in_recovery() OR EXISTS (
-                   SELECT FROM pg_locks JOIN pg_database AS d ON d.oid = database
-                    WHERE datname = current_database() AND locktype = 'advisory' AND granted
-                      AND (classid, objid, objsubid) = (1868722040, 'outbox.sql_edition_event'::regclass, 2)) AS has_puller
+               pg_is_in_recovery() OR outbox.has_puller() AS has_puller
     )
     SELECT 'failing', 'pull stalled', NULL, NULL::smallint,
            concat('the oldest event has waited for ', date_trunc('second', waited),

@@ -48,6 +48,15 @@ IF 'outbox.sql_edition_salt'::regclass <> ALL (older_relations) THEN
                 AND NOT has_table_privilege(grantee, 'outbox.sql_edition_event', 'DELETE'));
     PERFORM outbox.activate_keys();
 END IF;
+IF 'outbox.sql_edition_lease'::regclass <> ALL (older_relations) THEN
+    EXECUTE (SELECT coalesce(string_agg(format('GRANT SELECT ON outbox.sql_edition_lease, outbox.sql_edition_destination TO %s',
+                                               grantee::regrole), ';'), '')
+               FROM pg_class, aclexplode(relacl)
+              WHERE oid = 'outbox.sql_edition_backfill'::regclass AND privilege_type = 'SELECT' AND grantee <> 0);
+    EXECUTE (SELECT coalesce(string_agg(format('GRANT EXECUTE ON FUNCTION outbox.claim_lease, outbox.check_lease, '
+                                               || 'outbox.release_lease TO %s', grantee::regrole), ';'), '')
+               FROM pg_proc, aclexplode(proacl) WHERE oid = 'outbox.keep_events'::regproc AND grantee <> 0);
+END IF;
 IF 'outbox.problems'::regproc <> ALL (older_functions) THEN
     GRANT USAGE ON SCHEMA outbox TO pg_monitor;
     GRANT EXECUTE ON FUNCTION outbox.health, outbox.problems, outbox.metrics TO pg_monitor;
