@@ -344,6 +344,11 @@ CREATE OR REPLACE FUNCTION outbox.source_status() RETURNS SETOF outbox.status
            CASE WHEN bool_or(is_failing) THEN 'losing' ELSE 'working' END, 'source capture', NULL, NULL, NULL, true,
            string_agg(detail, '; ' ORDER BY NOT is_failing, detail)
       FROM outbox.pull JOIN outbox.pull_problem USING (pull_id) GROUP BY target
+    UNION ALL
+    SELECT 'pull', target::text, NULL, 'failing', 'losing', 'source went back', rewound_at, NULL, NULL, true,
+           format('found at %s, and destinations may have events of changes that it has lost: outbox.resume_destination() clears '
+                  'this report', date_trunc('second', rewound_at))
+      FROM outbox.pull WHERE rewound_at IS NOT NULL
 $$;
 COMMENT ON FUNCTION outbox.source_status IS 'Internal. The part of outbox.pull_status() that concerns the SQL edition at a source.';
 

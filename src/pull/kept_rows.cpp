@@ -3,6 +3,7 @@
 #include "base/option_grammar.hpp"
 #include "log/write/append.hpp"
 #include "pg/typed_query.hpp"
+#include "worker/commit_actions.hpp"
 #include "worker/worker.hpp"
 
 namespace outbox::pull {
@@ -69,12 +70,16 @@ std::int64_t pull_order_in(const SourceSession::Row &row)
 void KeptRows::open(SourceTable &source)
 {
     numbers_.released = 0;
+    is_number_compared_ = false;
     const std::string identity = identity_of(source, plan_);
     if (identity == source_)
         return;
-    numbers_ = {};
+    former_number_ = std::max(former_number_, std::exchange(numbers_, {}).seen);
     transact_("reading the pull's marks", [&] {
-        pg::change("DELETE FROM outbox.pull_mark WHERE pull_id = $1 AND source <> $2", {pull_id_, identity});
+        former_number_ = pg::select_value<std::int64_t>(R"sql(
+            WITH former AS (DELETE FROM outbox.pull_mark WHERE pull_id = $1 AND source <> $2 RETURNING pull_order)
+            SELECT greatest(max(pull_order), $3) FROM former)sql",
+                                                        {pull_id_, identity, former_number_});
         numbers_.seen = numbers_.recorded = pg::select_value<std::int64_t>(
             "SELECT coalesce(max(pull_order), 0) FROM outbox.pull_mark WHERE pull_id = $1", {pull_id_});
     });
@@ -106,10 +111,44 @@ SourceTable::Batch KeptRows::read(SourceTable &source)
     return batch;
 }
 
-void KeptRows::keep(SourceTable &source, std::span<const SourceRow> rows)
+// The statement fails if another puller has the lease.
+SourceSession::Statement KeptRows::check_lease(const SourceLease &lease, bool records_number)
 {
-    numbers_.seen =
-        unseen_ ? std::stoll(rows.back().key.front()) : source.keep(rows, numbers_.seen).value_or(numbers_.seen);
+    const std::int64_t seen = std::max(numbers_.seen, former_number_);
+    const auto compare = [this, seen](const SourceSession::Row &row) {
+        has_gone_back_ |= row.front() && pull_order_in(row) < seen;
+    };
+    if (records_number)
+        return {"SELECT outbox.check_lease($1, $2)", {lease.generation(), std::to_string(seen)}, compare};
+    return {"SELECT outbox.check_lease($1)", {lease.generation()}, compare};
+}
+
+// It precedes the source's next event, so that this one has the new epoch.
+void KeptRows::report_rewind()
+{
+    if (!has_gone_back_)
+        return;
+    transact_("reporting that the source went back", [&] {
+        pg::change("UPDATE outbox.pull SET rewound_at = clock_timestamp() WHERE pull_id = $1", {pull_id_});
+        pg::change("UPDATE outbox.installation SET source_rewinds = source_rewinds + 1", {});
+        pg::call([] { relay::announce_relay_change_at_commit(); });
+        pg::warn("outbox_relay: the source of a pull went back in time",
+                 "Destinations may have events of changes that the source has lost. See outbox.health().");
+    });
+    has_gone_back_ = false;
+}
+
+// If the rows are kept but not stored, the next read finds them after `seen`.
+void KeptRows::keep(SourceTable &source, const SourceLease &lease, std::span<const SourceRow> rows,
+                    const std::function<void()> &store)
+{
+    const std::optional<std::int64_t> last =
+        unseen_ ? std::stoll(rows.back().key.front()) : source.keep(check_lease(lease, false), rows, numbers_.seen);
+    report_rewind();
+    if (!last)
+        return;
+    store();
+    numbers_.seen = *last;
 }
 
 // The events are committed, so they all have lower IDs and transaction IDs than the mark.
@@ -167,8 +206,11 @@ std::vector<std::string> KeptRows::find_dead(const std::vector<SourceSession::Ro
 }
 
 // Nothing announces that a dead letter is gone, so their rows are looked at again from time to time.
-bool KeptRows::release(SourceTable &source)
+bool KeptRows::release(SourceTable &source, const SourceLease &lease)
 {
+    if (!std::exchange(is_number_compared_, true))
+        source.session().run({check_lease(lease, true)});
+    report_rewind();
     const Clock::time_point now = Clock::now();
     if (now >= next_mark_at_) {
         find_releasable(); // first, so that a row stays for a second, in which `outbox-relay tail` can see it
@@ -193,10 +235,11 @@ bool KeptRows::release(SourceTable &source)
     if (last > std::max(numbers_.delivered, numbers_.expired))
         return true;
     if (rows.size() > dead.size())
-        source.session().select(
-            "DELETE FROM outbox.sql_edition_kept"
-            " WHERE pull_order > $1 AND pull_order <= $2 AND event_id <> ALL ($3::uuid[])",
-            {after, std::to_string(last), pg::array_text(std::vector<std::string_view>(dead.begin(), dead.end()))});
+        source.session().run(
+            {check_lease(lease, true),
+             {"DELETE FROM outbox.sql_edition_kept"
+              " WHERE pull_order > $1 AND pull_order <= $2 AND event_id <> ALL ($3::uuid[])",
+              {after, std::to_string(last), pg::array_text(std::vector<std::string_view>(dead.begin(), dead.end()))}}});
     numbers_.released = last;
     if (!dead.empty())
         next_sweep_at_ = next_sweep_at_.value_or(now + sweep_interval);

@@ -19,6 +19,7 @@
 #include "worker/commit_actions.hpp"
 
 extern "C" {
+#include "utils/builtins.h"
 #include "utils/lsyscache.h"
 }
 
@@ -42,11 +43,7 @@ bool is_own_foreign_table(FunctionCallInfo fcinfo)
 }
 
 constexpr std::chrono::seconds default_keep_for = std::chrono::days(2);
-constexpr const char *keeping_hint =
-    "At the source, run the SQL edition's current script, and call "
-    "outbox.grant_access('ROLE', 'pull') for the puller's role. Then repeat this call.";
 
-// The default applies only where the source allows it, because its script or its grants may not provide for kept rows.
 // The result is stored, and a pull that later loses the grant stalls instead of deleting silently.
 std::chrono::seconds choose_keep_for(SourceTable &source, const Plan &plan, std::optional<std::chrono::seconds> asked)
 {
@@ -59,24 +56,47 @@ std::chrono::seconds choose_keep_for(SourceTable &source, const Plan &plan, std:
             "pull with the default \"keep_for\" first. TRUNCATE outbox.sql_edition_kept at the source deletes them.");
         return {};
     }
-    if (may_keep_rows(source.session(), plan))
-        return asked.value_or(default_keep_for);
-    if (asked)
-        throw SourceError("the source cannot keep pulled rows", keeping_hint);
-    pg::warn("the source will not keep pulled rows, so undelivered events will exist only on this server",
-             keeping_hint);
-    return {};
+    if (!may_keep_rows(source.session(), plan))
+        throw cannot_keep_rows();
+    return asked.value_or(default_keep_for);
+}
+
+// A foreign table that is written by hand can omit a column such as workspace_id, and nothing else would show that.
+void refuse_omitted_columns(SourceTable &source, const Plan &plan, const capture::Adoption &adoption)
+{
+    const ColumnMap found = guess_source_columns(source.session(), plan);
+    std::vector<std::string> columns;
+    std::vector<std::string> nulls;
+    for (int field = 0; field < ColumnMap::field_count; field++) {
+        if (found.columns[field] == nullptr || adoption.map.columns[field] != nullptr || adoption.is_named[field] ||
+            std::ranges::count(ColumnMap::markers, field) > 0)
+            continue;
+        const std::string column = pg::utf8(pg::call([&] { return quote_identifier(found.columns[field]); }));
+        if (std::ranges::count(plan.columns, column) > 0)
+            continue;
+        columns.push_back(column);
+        nulls.push_back('"' + std::string(ColumnMap::name_of(field)) + "\": null");
+    }
+    if (!columns.empty())
+        throw pg::Error(relay::in_database("events would lack these columns of the source: " + sql_list(columns)),
+                        ERRCODE_FDW_COLUMN_NAME_NOT_FOUND,
+                        "Add them to the foreign table, with the same names and types. To leave them out, pass "
+                        "\"columns\": {" +
+                            sql_list(nulls) + "}.");
 }
 
 // Runs the worker's statements on no rows, which checks the columns and privileges. Returns members of a JSON object.
-std::string try_source(Plan &plan, std::optional<std::chrono::seconds> keep_for)
+std::string try_source(Plan &plan, const capture::Adoption &adoption)
 {
     std::optional<SourceError> failure;
     try {
         SourceTable source(plan, [] { pg::call([] { CHECK_FOR_INTERRUPTS(); }); });
         source.read(0);
         source.settle({});
-        plan.keep_for = choose_keep_for(source, plan, keep_for);
+        refuse_omitted_columns(source, plan, adoption);
+        plan.keep_for = choose_keep_for(source, plan, adoption.keep_for);
+        if (!plan.keeps_rows())
+            source.flush_commits();
         for (const Advice &advice : source.advise())
             pg::warn(relay::in_database(advice.message), relay::in_database(advice.hint));
         return relay::in_database("\"key\":" + json_array(source.shape().key) +
@@ -86,7 +106,9 @@ std::string try_source(Plan &plan, std::optional<std::chrono::seconds> keep_for)
         failure = error; // the server must not be called inside a catch block
     }
     std::string hint = failure->hint();
-    if (plan.is_sql_edition && hint != keeping_hint)
+    if (hint == cannot_keep_rows().hint())
+        hint += " With \"keep_for\": 0, the pull needs neither, but a lost second server then loses its events.";
+    else if (plan.is_sql_edition)
         hint += std::string(hint.empty() ? "" : ". ") +
                 "Check the host, dbname, user and password. That database needs the SQL edition, and a call of "
                 "outbox.grant_access('ROLE', 'pull') for that user.";
@@ -110,7 +132,7 @@ std::string start_pull(Oid table, const std::string &options)
     const capture::Adoption adoption = examine_foreign_table(table, options);
     capture::warn_of_unmapped_schedule(adoption);
     Plan plan = make_plan(adoption);
-    const std::string found = try_source(plan, adoption.keep_for);
+    const std::string found = try_source(plan, adoption);
     const std::string stored = options_to_store(options, adoption.map, plan);
     relay::skip_restored_ids();
     log::as_owner([&] {

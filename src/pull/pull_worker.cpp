@@ -1,8 +1,9 @@
 // The worker of a pull, which moves the rows of an outbox table on another server into the log. It runs in a lane slot,
 // so the keeper supervises it like a lane. It talks to the source through libpq, and holds no transaction meanwhile.
 //
-// A row is marked at the source only after its event is durable here. If that mark is lost, the row is read again, and
-// its event_id makes it a duplicate. The SQL edition also keeps a marked row until it is delivered (kept_rows.hpp).
+// A row becomes an event only when it is durable at the source, and is marked there only after its event is durable
+// here. If that mark is lost, the row is read again, and its event_id makes it a duplicate. The SQL edition instead
+// keeps each row until it is delivered (kept_rows.hpp).
 #include "base/backoff.hpp"
 #include "log/read/standby_gate.hpp"
 #include "pg/settings.hpp"
@@ -10,7 +11,7 @@
 #include "pull/kept_rows.hpp"
 #include "pull/poll_schedule.hpp"
 #include "pull/pulled_rows.hpp"
-#include "pull/source_session.hpp"
+#include "pull/source_lease.hpp"
 #include "relay/lane/lane_process.hpp"
 #include "relay/store/log_room.hpp"
 #include "relay/store/parked_table.hpp"
@@ -30,70 +31,14 @@ namespace outbox::pull {
 
 namespace {
 
-// The advisory lock at the source that admits one puller for a table. C++ regime; throws what a SourceSession throws.
-//
-// Behind a pooler, a session's lock would pass to the application. So the lock belongs to a transaction, which stays
-// open on a connection of its own. That transaction has neither an ID nor a snapshot, and so does not hold back VACUUM.
-
-class SourceLease {
-  public:
-    // The source ends a lease that is not renewed for 30 seconds.
-    static constexpr std::chrono::seconds longest_gap{20};
-
-    SourceLease(const SourceLogin &login, SourceSession::Attend attend) : session_(login, std::move(attend)) {}
-
-    // Takes or renews the lease of the table with this OID. False: another puller has it.
-    bool hold(const std::string &table_oid);
-
-  private:
-    void release();
-
-    SourceSession session_;
-    std::string held_; // "": none
-    std::chrono::steady_clock::time_point renewed_at_;
-};
-
 using Clock = std::chrono::steady_clock;
-
-// A renewal also finds out whether the lease is lost, which a standby notices within a second.
-constexpr std::chrono::seconds renewal_interval{1};
-// The last statement of a transaction keeps its snapshot until the next one starts. This one takes none.
-constexpr const char *renewal = "SHOW transaction_isolation";
-
-bool SourceLease::hold(const std::string &table_oid)
-{
-    if (held_ == table_oid) {
-        if (Clock::now() - renewed_at_ >= renewal_interval) {
-            session_.exchange({{renewal}});
-            renewed_at_ = Clock::now();
-        }
-        return true;
-    }
-    if (!held_.empty()) // the table was replaced
-        release();
-    const auto take_result = [&](const SourceSession::Row &row) { held_ = row.at(0) == "t" ? table_oid : ""; };
-    // The first number spells "obox".
-    session_.begin(
-        {{"SELECT pg_try_advisory_xact_lock(1868722040, $1::oid::int)", {table_oid}, take_result}, {renewal}});
-    renewed_at_ = Clock::now();
-    if (held_.empty())
-        release();
-    return !held_.empty();
-}
-
-void SourceLease::release()
-{
-    held_.clear();
-    session_.exchange({{"ROLLBACK"}});
-}
-
 using namespace std::chrono_literals;
 using namespace relay;
 using stats::LaneState;
 using std::chrono::milliseconds;
 
 constexpr milliseconds plan_interval = 1s;
-constexpr milliseconds lease_interval = 1s;
+constexpr milliseconds slowest_poll = 20s;    // however much a poll costs the source
 constexpr milliseconds room_interval = 200ms; // between two checks of the log's size
 // The table is checked again after this time, or after ten pauses if those are long, because a check costs a few reads.
 constexpr milliseconds check_interval = 5s;
@@ -127,7 +72,8 @@ class PullWorker {
     End run();
 
   private:
-    milliseconds work_or_report();
+    End work_until_end();
+    std::optional<milliseconds> report_failure(const std::function<void()> &step);
     milliseconds work();
     void load_plan();
     milliseconds saved_pause() const { return source_ ? source_->saved_pause() : 0ms; }
@@ -148,6 +94,7 @@ class PullWorker {
     void store(const std::vector<SourceRow> &rows);
     void await_standby();
     void attend();
+    void attend_process();
     bool has_failed() { return display_.counts().state == LaneState::backing_off; }
     void caught_up(milliseconds planned_sleep = {}) const
     {
@@ -177,17 +124,39 @@ class PullWorker {
     int rereads_ = 0; // in a row
 };
 
+// A worker that yields keeps the lease for its next turn.
 End PullWorker::run()
-try {
+{
+    std::exception_ptr reason; // the server must not be called inside a catch block
+    try {
+        if (work_until_end() == End::yielded)
+            return End::yielded;
+    } catch (const Stopping &) {
+    } catch (const std::exception &) {
+        reason = std::current_exception();
+    }
+    if (lease_)
+        lease_->release();
+    if (reason)
+        std::rethrow_exception(reason);
+    return End::in_order;
+}
+
+End PullWorker::work_until_end()
+{
     if (lane_entry(slot_).caught_up_at.load() == Clock::time_point{})
         caught_up(); // the lag counts from the first start
     while (!exceeds_memory_limit(slot_, display_)) {
-        const milliseconds pause = work_or_report();
-        const auto until = Clock::now() + pause;
+        milliseconds pause{};
+        if (const auto delay = report_failure([&] { pause = work(); }))
+            pause = *delay;
+        auto until = Clock::now() + pause;
         const std::uint32_t changes = config_changes();
         worker::report_next_work(Clock::now() + rest_between_turns(pause));
         do {
-            attend();
+            attend_process();
+            if (const auto delay = lease_ ? report_failure([&] { lease_->renew(); }) : std::nullopt)
+                until = Clock::now() + *delay;
             if (worker::yield_requested()) {
                 worker::notes::add_time(last_row_note, last_row_at_);
                 worker::notes::add_time(capture_check_note, capture_checked_at_);
@@ -199,8 +168,6 @@ try {
         } while (Clock::now() < until && changes == config_changes());
     }
     log_memory_restart(display_);
-    return End::in_order;
-} catch (const Stopping &) {
     return End::in_order;
 }
 
@@ -215,6 +182,13 @@ milliseconds PullWorker::rest_between_turns(milliseconds pause)
 
 void PullWorker::attend()
 {
+    attend_process();
+    if (lease_)
+        lease_->renew();
+}
+
+void PullWorker::attend_process()
+{
     attend_server();
     outlive_crashes();
     display_.moved();
@@ -223,12 +197,13 @@ void PullWorker::attend()
     display_.show();
 }
 
-// Returns how long to pause.
-milliseconds PullWorker::work_or_report()
+// Returns how long to pause if the step has failed.
+std::optional<milliseconds> PullWorker::report_failure(const std::function<void()> &step)
 {
     Retry retry;
     try {
-        return work();
+        step();
+        return std::nullopt;
     } catch (const SourceError &error) {
         retry = {.problem = error.what(), .hint = error.hint()};
     } catch (const pg::Error &error) {
@@ -256,14 +231,14 @@ milliseconds PullWorker::work()
         source_->refresh_shape();
         check_table();
     }
-    if (!lease_->hold(source_->shape().oid))
+    if (!lease_->hold())
         return watch_other_puller();
 
     if (display_.counts().state == LaneState::connecting)
         display_.enter(LaneState::relaying);
     check_capture();
     load_too_large_rows();
-    const bool has_more_to_release = plan_.keeps_rows() && kept_.release(*source_);
+    const bool has_more_to_release = plan_.keeps_rows() && kept_.release(*source_, *lease_);
     if (!log_limit_.empty() && !log_has_room())
         return wait_for_room();
     const milliseconds pause = read_and_move();
@@ -311,14 +286,14 @@ void PullWorker::connect()
     check_table();
     if (plan_.keeps_rows())
         kept_.open(*source_);
-    lease_.emplace(plan_.login, [this] { attend(); });
+    lease_.emplace(plan_, source_->shape(), [this] { attend_process(); });
 }
 
 void PullWorker::disconnect()
 {
+    lease_.reset();
     source_.reset();
     knows_too_large_rows_ = false;
-    lease_.reset();
     kept_.close();
 }
 
@@ -402,14 +377,14 @@ milliseconds PullWorker::wait_for_room()
 // No row is pending. A sleep is what the user has asked for, so it does not count as lag.
 milliseconds PullWorker::rest()
 {
-    // Without a puller's lock, the source would take its kept rows for those of a lost server.
-    const milliseconds longest_pause =
-        plan_.keeps_rows() && kept_.has_rows() ? std::min(plan_.max_poll_delay, lease_interval) : plan_.max_poll_delay;
+    // Without a beat of the lease, the source would take its kept rows for those of a lost server.
+    const milliseconds longest_pause = plan_.keeps_rows() && kept_.has_rows()
+                                           ? std::min(plan_.max_poll_delay, SourceLease::interval)
+                                           : plan_.max_poll_delay;
     const milliseconds idle_pause = PollSchedule::pause_after(Clock::now() - last_row_at_, longest_pause);
     // The full searches take half of what a slow source may spend on polls, so the others must be few.
-    const milliseconds pause =
-        std::max({idle_pause, std::min<milliseconds>(schedule_.pause_for_cost(), SourceLease::longest_gap),
-                  std::min(saved_pause(), PollSchedule::default_longest_pause)});
+    const milliseconds pause = std::max({idle_pause, std::min<milliseconds>(schedule_.pause_for_cost(), slowest_poll),
+                                         std::min(saved_pause(), PollSchedule::default_longest_pause)});
     const bool sleeps = idle_pause >= shortest_sleep;
     if (sleeps)
         disconnect();
@@ -426,12 +401,17 @@ void PullWorker::move(const std::vector<SourceRow> &rows)
     };
     if (std::ranges::any_of(rows, was_marked))
         throw_still_pending();
-    store(rows);
-    await_standby();
-    if (plan_.keeps_rows())
-        kept_.keep(*source_, rows);
-    else
+    const auto store_durably = [&] {
+        store(rows);
+        await_standby();
+    };
+    if (plan_.keeps_rows()) {
+        kept_.keep(*source_, *lease_, rows, store_durably);
+    } else {
+        source_->flush_commits();
+        store_durably();
         marked_by_ = source_->settle(rows);
+    }
     marked_keys_.clear();
     for (const SourceRow &row : rows)
         marked_keys_.insert(row.key);
@@ -478,8 +458,8 @@ milliseconds PullWorker::watch_other_puller()
     if (batch.rows.empty() || std::exchange(first_key_, batch.rows.front().key) != batch.rows.front().key)
         caught_up();
     backoff_.reset();
-    display_.enter(LaneState::waiting_for_lease, "another session has the table's advisory lock at the source");
-    return std::clamp<milliseconds>(schedule_.pause_for_cost(), lease_interval, SourceLease::longest_gap);
+    display_.enter(LaneState::waiting_for_lease, "another server has the lease at the source");
+    return std::clamp<milliseconds>(schedule_.pause_for_cost(), SourceLease::interval, slowest_poll);
 }
 
 // The commit is flushed before it is visible, so a duplicate is durable too.

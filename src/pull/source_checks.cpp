@@ -1,6 +1,7 @@
 #include "pull/source_checks.hpp"
 
 #include "base/option_grammar.hpp"
+#include "relay/store/parked_table.hpp"
 
 namespace outbox::pull {
 
@@ -34,6 +35,12 @@ constexpr const char *find_sequence = R"sql(
        AND seqrelid = (SELECT pg_get_serial_sequence(attrelid::regclass::text, attname)::regclass)
        AND (attidentity <> '' OR pg_get_expr(adbin, adrelid) = format('nextval(%L::regclass)', seqrelid::regclass))
        AND seqincrement = 1 AND seqcache = 1 AND NOT seqcycle AND NOT EXISTS (SELECT FROM pg_subscription_rel))sql";
+
+// Only these types decide whether a column is detected. Another one may not exist on this server.
+constexpr const char *select_columns = R"sql(
+    SELECT attname, CASE WHEN atttypid IN ('uuid'::regtype, 'timestamptz'::regtype, 'timestamp'::regtype) THEN atttypid
+                         ELSE 'text'::regtype::oid END
+      FROM pg_attribute WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum)sql";
 
 constexpr const char *find_children = R"sql(
     SELECT FROM pg_inherits JOIN pg_class AS c ON c.oid = inhrelid WHERE inhparent = $1::regclass AND NOT relispartition LIMIT 1)sql";
@@ -208,8 +215,29 @@ std::vector<Advice> advise(SourceSession &session, const Plan &plan, const Table
 
 bool may_keep_rows(SourceSession &session, const Plan &plan)
 {
-    return !session.select(find_callable, {"keep_events"}).empty() &&
+    return plan.is_sql_edition && !session.select(find_callable, {"claim_lease"}).empty() &&
            !session.select(find_kept_table, {plan.table}).empty();
+}
+
+SourceError cannot_keep_rows()
+{
+    return SourceError("the source cannot keep pulled rows, because its SQL edition is outdated, or the puller lacks "
+                       "the purpose \"pull\" there",
+                       "At the source, run the SQL edition's current script, and call "
+                       "outbox.grant_access('ROLE', 'pull') for the puller's role.");
+}
+
+ColumnMap guess_source_columns(SourceSession &session, const Plan &plan)
+{
+    const std::vector<SourceSession::Row> rows = session.select(select_columns, {plan.table});
+    TupleDesc columns = pg::call([&] { return CreateTemplateTupleDesc(static_cast<int>(rows.size())); });
+    AttrNumber number = 0;
+    for (const SourceSession::Row &row : rows) {
+        const std::string name = relay::in_database(row.front().value());
+        const auto type = static_cast<Oid>(std::stoul(row.back().value()));
+        pg::call([&] { TupleDescInitEntry(columns, ++number, name.c_str(), type, -1, 0); });
+    }
+    return pg::call([&] { return ColumnMap::guess(columns); });
 }
 
 std::vector<SourceSession::Row> find_capture_problems(SourceSession &session)

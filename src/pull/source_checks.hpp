@@ -31,8 +31,13 @@ std::vector<Advice> advise(SourceSession &session, const Plan &plan, const Table
 // Why a running pull may not see new rows. Throws SourceError if it can see none.
 std::optional<Advice> find_hidden_rows(SourceSession &session, const Plan &plan, const TableShape &shape);
 
-// Whether the source has the SQL edition of 1.6 or later, and the puller has the purpose "pull" there.
+// Whether the table is that of the current SQL edition, and the puller has the purpose "pull" there.
 bool may_keep_rows(SourceSession &session, const Plan &plan);
+SourceError cannot_keep_rows();
+
+// The fields that outbox.adopt() would detect among the columns of the source, as the foreign table may have fewer.
+// Inside a transaction.
+ColumnMap guess_source_columns(SourceSession &session, const Plan &plan);
 
 // The severity, name and detail of each problem of the SQL edition's triggers and rules, if the puller may see them.
 std::vector<SourceSession::Row> find_capture_problems(SourceSession &session);

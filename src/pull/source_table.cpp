@@ -16,6 +16,8 @@ constexpr std::size_t giant_bytes = (1 << 30) - 1;
 constexpr const char *select_elapsed_microseconds =
     "SELECT (extract(epoch FROM clock_timestamp() - now()) * 1000000)::bigint";
 
+constexpr const char *commit_synchronously = "SET LOCAL synchronous_commit = on";
+
 // The lock is taken by nextval(). That of this session is only for reading the value.
 constexpr const char *select_last_value =
     "SELECT CASE WHEN has_sequence_privilege($1::oid, 'SELECT, USAGE') THEN pg_sequence_last_value($1::oid) END";
@@ -417,11 +419,28 @@ std::string SourceTable::settle(std::span<const SourceRow> rows)
     return marked.empty() || plan_.marker_assignments.empty() ? "" : marked.front().front().value_or("");
 }
 
-std::optional<std::int64_t> SourceTable::keep(std::span<const SourceRow> rows, std::int64_t seen)
+// A commit waits for all earlier WAL only if its transaction has written some. A message is the one write that needs no
+// privilege, and because it is rolled back, no logical consumer gets it. A commit that waits for a missing standby
+// outlives its connection, so the lock keeps later attempts from piling up.
+void SourceTable::flush_commits()
+{
+    session_.run({{"SELECT pg_advisory_xact_lock(1868722041, $1::oid::int)", {shape_.oid}},
+                  {"SAVEPOINT flush"},
+                  {"SELECT pg_logical_emit_message(true, 'outbox_relay', ''::text)"},
+                  {"ROLLBACK TO flush"},
+                  {commit_synchronously}});
+}
+
+std::optional<std::int64_t> SourceTable::keep(SourceSession::Statement check, std::span<const SourceRow> rows,
+                                              std::int64_t seen)
 {
     std::vector<std::string> arguments = arrays_of(rows);
     arguments.push_back(std::to_string(seen));
-    return number_in(session_.select("SELECT outbox.keep_events($1, $2, $3)", arguments).at(0).front());
+    std::optional<std::int64_t> last;
+    const auto take_last = [&](const SourceSession::Row &row) { last = number_in(row.front()); };
+    session_.run(
+        {std::move(check), {"SELECT outbox.keep_events($1, $2, $3)", arguments, take_last}, {commit_synchronously}});
+    return last;
 }
 
 } // namespace outbox::pull

@@ -57,8 +57,12 @@ class SourceTable {
     // Marks or deletes those that have not changed since they were read, and passes over those that are too large.
     // Returns the xmin of the marked rows, or "".
     std::string settle(std::span<const SourceRow> rows);
-    // Instead, for the SQL edition: see outbox.keep_events() there.
-    std::optional<std::int64_t> keep(std::span<const SourceRow> rows, std::int64_t seen);
+    // Waits until the rows that were read are durable. A writer without synchronous_commit shows its rows earlier, and
+    // a crash would then take back a change whose event was delivered.
+    void flush_commits();
+    // Instead of both, for the SQL edition: see outbox.keep_events() there. `check` runs first in that transaction.
+    std::optional<std::int64_t> keep(SourceSession::Statement check, std::span<const SourceRow> rows,
+                                     std::int64_t seen);
 
     void pass_over(const SourceRow &row);
     // Replaces the rows that reads pass over. Each is a JSON array of texts: its xmin, and then its key.

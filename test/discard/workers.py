@@ -178,6 +178,7 @@ def test_a_pull_reads_keeps_and_releases_rows(brokerless, make_server):
     source.execute("""SELECT outbox.emit('kept', '1');
                       SELECT outbox.keep_events(ARRAY[xmin], ARRAY[id], 0) FROM outbox.sql_edition_event""")
     source.execute("SELECT outbox.emit('pending', '2')")
+    brokerless.execute(sql_edition.DESTINATION)
     with source.connect(autocommit=False) as other_puller:
         other_puller.execute("SELECT pg_advisory_xact_lock(1868722040, 'outbox.sql_edition_event'::regclass::int)")
         sql_edition.pull(brokerless, source)

@@ -119,14 +119,15 @@ def test_a_handler_takes_effect_once_and_in_order_through_every_fault(make_serve
          f" {late} displaced by late commits, {rounds} invalid")
 
 
-def test_of_two_pullers_one_works_at_a_time(make_server, source, note):
+@pytest.mark.parametrize("takeovers", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_of_two_pullers_one_works_at_a_time(make_server, source, note, takeovers):
     pullers = [make_puller(make_server, source.port) for _ in range(2)]
 
     def state(pg):
         return pg.value("SELECT state FROM outbox.pull_stats()")
 
     with writing(source):
-        for _ in range(3):
+        for _ in range(takeovers):
             await_progress(source)
             (waiting,) = wait_until(lambda: [pg for pg in pullers if state(pg) == "waiting for lease"])
             assert waiting.execute("SELECT * FROM outbox.problems()") == []
@@ -141,7 +142,7 @@ def test_of_two_pullers_one_works_at_a_time(make_server, source, note):
         assert len(set(log)) == len(log) > 0
         assert pg.value("SELECT bool_and(rises) FROM (SELECT (payload ->> 'n')::int > lag((payload ->> 'n')::int)"
                         " OVER (PARTITION BY entity_id ORDER BY id) FROM outbox.event) AS e (rises)")
-    note(f"3 takeovers: {len(rows)} events, 0 lost, {len(logs[0])} and {len(logs[1])} in the two logs, each in order per key")
+    note(f"{takeovers} takeovers: {len(rows)} events, 0 lost, {len(logs[0])} and {len(logs[1])} in the two logs, each in order")
 
 
 def test_no_row_is_marked_before_the_synchronous_standby_has_its_event(make_server, source):

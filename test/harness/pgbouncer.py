@@ -23,6 +23,7 @@ listen_port = {port}
 unix_socket_dir =
 auth_type = {"scram-sha-256" if password else "trust"}
 auth_file = {users}
+admin_users = {user}
 pool_mode = transaction
 default_pool_size = {pool_size}
 server_login_retry = {login_retry}

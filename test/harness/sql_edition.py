@@ -54,6 +54,11 @@ def pull_entry(port, **options):
             **options}
 
 
+def expire_lease(source):
+    """Spares a test the 20 seconds after which the source gives up on a lost server."""
+    source.execute("UPDATE outbox.sql_edition_lease SET beat_at = NULL")
+
+
 def apply_config(pg, **sections):
     return pg.execute("SELECT section, name, action FROM outbox.apply_config(%s)", (json.dumps(sections),))
 

@@ -65,6 +65,8 @@ def test_every_event_arrives_in_order_although_the_second_server_is_lost(make_se
         at_risk.append(source.value("SELECT count(*) FROM outbox.sql_edition_kept"))
         server.crash()
         server.remove()
+        if losses == 1:
+            sql_edition.expire_lease(source)
         receiver.answer = lambda request: 200
 
     seed = seeds.chosen()

@@ -12,11 +12,13 @@ CREATE TABLE outbox.pull (
     created_at   timestamptz NOT NULL DEFAULT now(),
     paused_at    timestamptz,
     paused_by    text,
-    pause_reason text
+    pause_reason text,
+    rewound_at   timestamptz
 );
 COMMENT ON TABLE outbox.pull IS
     'The foreign tables whose rows a worker moves into the log. Change them with outbox.adopt() and outbox.untrack().';
 COMMENT ON COLUMN outbox.pull.log_id IS 'If it differs from outbox.installation, the pull was restored or copied, and is paused.';
+COMMENT ON COLUMN outbox.pull.rewound_at IS 'When the pull found that its source had gone back in time. That is a problem until a resume.';
 
 CREATE TABLE outbox.pull_dead (
     id        uuid        PRIMARY KEY,

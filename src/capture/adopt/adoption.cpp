@@ -26,7 +26,8 @@ char *in_server_encoding(const std::string &utf8)
 
 void set_columns(Adoption &adoption, const Option &option)
 {
-    adoption.names_deliver_at = member(option.items, "deliver_at") != nullptr;
+    for (int field = 0; field < ColumnMap::field_count; field++)
+        adoption.is_named[field] = member(option.items, ColumnMap::name_of(field)) != nullptr;
     for (const Option &item : option.items)
         pg::call([&] {
             const char *name = in_server_encoding(item.text);
@@ -129,7 +130,7 @@ void configure_adoption(Adoption &adoption, const std::string &options)
 
 void warn_of_unmapped_schedule(const Adoption &adoption)
 {
-    if (!adoption.names_deliver_at)
+    if (!adoption.is_named[ColumnMap::deliver_at])
         pg::call([&] { adoption.map.warn_of_unmapped_schedule(adoption.columns); });
 }
 

@@ -9,7 +9,7 @@ struct Adoption : Backlog {
     bool is_repeated;                 // the table was adopted before
     std::optional<ColumnMap> earlier; // of that adoption, for a local table
     bool has_pending_status;
-    bool names_deliver_at; // also as null
+    std::array<bool, ColumnMap::field_count> is_named; // in the option "columns", also as null
     std::optional<bool> carry_over;
     std::optional<std::chrono::milliseconds> max_poll_delay; // of a foreign table
     std::optional<std::chrono::seconds> keep_for;            // of the SQL edition's

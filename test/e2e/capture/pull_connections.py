@@ -68,8 +68,9 @@ def test_the_lease_holds_back_neither_vacuum_nor_migrations(pg, source):
                    " ALTER ROLE plane SET default_transaction_isolation = 'serializable'")
     adopt(pg)
     holder = f"{PULLER_SESSIONS} AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory')"
-    (pid,), = wait_until(lambda: source.execute(f"SELECT pid {holder} AND state_change > xact_start + interval '2 s'"))
-    assert source.execute(f"SELECT pid, backend_xid, backend_xmin {holder}") == [(pid, None, None)]
+    (pid, *horizons), = wait_until(lambda: source.execute(
+        f"SELECT pid, backend_xid, backend_xmin {holder} AND state_change < now() - interval '400 ms'"))
+    assert horizons == [None, None]
     source.execute("CREATE INDEX CONCURRENTLY ON outbox (created_at)")
     source.execute("ALTER TABLE outbox ADD later int")
     source.execute("SELECT pg_terminate_backend(%s)", (pid,))

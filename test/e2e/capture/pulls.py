@@ -65,6 +65,15 @@ def test_a_partitioned_table_with_a_status_and_other_names(pg, source):
     assert "no index for pending rows" in pg.log_text() and "neither pending nor processed" in pg.log_text()
 
 
+def test_a_foreign_table_that_omits_columns_of_the_event_is_refused(pg, source):
+    prepare(pg, source)
+    pg.execute("ALTER FOREIGN TABLE remote.outbox DROP workspace_id, DROP initiator_type, DROP claimed_at, DROP id")
+    hint = '"columns": {"workspace_id": null, "initiator_type": null}'
+    with pytest.raises(psycopg.errors.FdwColumnNameNotFound, match=f"(?s)of the source: workspace_id, initiator_type\n.*{hint}"):
+        adopt(pg)
+    assert "project_id" in adopt(pg, columns={"workspace_id": None, "initiator_type": None})["columns"]
+
+
 def test_the_suggested_index_serves_where_a_pollers_index_does_not(pg, source):
     prepare(pg, source, PLANE + " AND claimed_at IS NULL")
     adopt(pg)
@@ -79,6 +88,7 @@ def test_the_guide_runs(pg, source):
     (_, commands), (_, example), (_, shown) = blocks(section("how-to/managed.md", "## Capture changes at the source"))
     as_owner(source, subprocess.check_output(commands.partition(" > ")[0], shell=True, cwd=build.SOURCE, text=True))
     assert shown.strip() in source.psql("-AtF", " | ", "-c", f"SET ROLE plane; {example}")
+    pg.execute(sql_edition.DESTINATION)
     sql_edition.pull(pg, source)
     as_owner(source, PLANE + "; GRANT SELECT, UPDATE (processed_at) ON outbox TO relay")
     pg.psql("-c", blocks(section("how-to/managed.md", "## Pull an outbox table"))[0][1])

@@ -94,6 +94,7 @@ def write_until(pg, stop, seed, rows):
 @pytest.mark.parametrize("rows", [pytest.param(3000, id="short"), pytest.param(100_000, id="large", marks=pytest.mark.long)])
 def test_a_copy_from_the_pulled_events_equals_a_table_that_was_backfilled_beside_writers(pg, ann, brokerless, rows):
     ann.execute(TABLE.format(rows))
+    brokerless.execute(sql_edition.DESTINATION)
     sql_edition.pull(brokerless, pg)
     stop = threading.Event()
     with ThreadPoolExecutor() as pool:

@@ -9,7 +9,7 @@ import pytest
 from harness import releases, roles, sql_edition
 from harness.receiver import first_arrivals, in_order, wait_webhook
 from harness.sources import problems, wait_pull
-from harness.sql_edition import apply_config, pull_entry
+from harness.sql_edition import apply_config, expire_lease, pull_entry
 from harness.waiting import wait_until
 
 EMIT = """SELECT outbox.emit('t', jsonb_build_object('n', n), 'thing', key::text)
@@ -67,6 +67,7 @@ def test_an_empty_server_with_the_exported_file_delivers_what_the_lost_one_had_n
     assert "hunter2" not in first.value("SELECT outbox.export_config()::text") and apply_config(first, **exported) == []
     time.sleep(2.5)
     first.destroy()
+    expire_lease(source)
     emit(source, 7)
     assert kept(source) == [2, 3, 4, 5, 6] and "no puller" in problems(source, "1 s")
 
@@ -141,6 +142,7 @@ def test_health_pages_before_the_limit_which_spares_what_the_current_server_lack
     emit(source, 3)
     wait_kept(source, [3])
     first.destroy()
+    expire_lease(source)
     source.execute("UPDATE outbox.sql_edition_kept SET pulled_at = '2000-01-01', created_at = '2000-01-01'")
     second = set_up({"paused": "for a test", "workspace_id": "tenant"}, keep_for="8 s")
     wait_pull(second, "pulled = 1")
@@ -250,7 +252,7 @@ def test_the_configuration_alters_and_ends_a_pull_and_refuses_one_that_would_kee
         apply_config(pg, pulls={"other": pull_entry(source.port, server="app")})
     assert pg.execute("""SELECT action FROM outbox.apply_config('{"pulls": {}}', prune => true)""") == [("dropped",)]
     assert "pulls" not in pg.value("SELECT outbox.export_config()")
-    source.execute("REVOKE EXECUTE ON FUNCTION outbox.keep_events FROM relay")
+    source.execute("REVOKE EXECUTE ON FUNCTION outbox.claim_lease FROM relay")
     with pytest.raises(psycopg.errors.FdwError, match=r"(?s)cannot keep pulled rows.*grant_access\('ROLE', 'pull'\)"):
         apply_config(pg, pulls={"other": pull_entry(source.port)})
     source.execute("REVOKE USAGE ON SCHEMA outbox FROM relay")
@@ -283,8 +285,12 @@ def test_the_steps_of_1_5_delete_each_row_until_the_pull_is_switched(make_server
     current = pg.bin
     pg.bin = releases.programs("1.5") if old_second else current
     pg.start().install()
-    pg.execute(f"SELECT outbox.create_webhook('crm', '{receiver.url}'); {STEPS_OF_1_5.format(source.port)}")
-    assert ("will not keep pulled rows" in pg.log_text()) != old_second
+    steps = f"SELECT outbox.create_webhook('crm', '{receiver.url}'); {STEPS_OF_1_5.format(source.port)}"
+    if not old_second:
+        with pytest.raises(psycopg.errors.FdwError, match=r'(?s)cannot keep pulled rows.*"keep_for": 0'):
+            pg.execute(steps)
+        steps = steps.replace("_event')", """_event', '{"keep_for": 0}')""")
+    pg.execute(steps)
     deliver(1)
 
     source.execute(f"{sql_edition.SCRIPT} SELECT outbox.grant_access('relay', 'pull')")

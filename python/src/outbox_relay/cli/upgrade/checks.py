@@ -252,6 +252,10 @@ CHECKS = (
           "2.0 applies these limits only to an event that fails again after another has succeeded. No event dies in an outage, and "
           "a key that fails alone gets at least 20 attempts. If you use a limit to prevent retries, make the code safe to repeat.",
           LIMITS),
+    Check("2.0", "pulls",
+          "After the update, the rows of these pulls wait until their source has the SQL edition of 2.0.",
+          """SELECT format('pull "%%s"', name), 'after the update, run the new script at its source', NULL
+               FROM destinations WHERE kind = 'pull' AND options ? 'keep_for'"""),
     Check("2.0", "dependent objects",
           "These objects depend on a routine that 2.0 removes. The update fails until you change or drop them.", DEPENDENTS),
     Check("2.0", "routines",
@@ -317,10 +321,10 @@ def cron_jobs(server: Server, connection: Connection, lock_timeout: float) -> tu
 
 def destinations_in(connection: Connection) -> list[Row]:
     tables = query(connection, """SELECT relname FROM pg_class
-                                   WHERE relnamespace = 'outbox'::regnamespace AND relname IN ('relay', 'inbox', 'webhook')""")
+                                   WHERE relnamespace = 'outbox'::regnamespace AND relname IN ('relay', 'inbox', 'webhook', 'pull')""")
     return [row for table in tables for row in query(
-        connection, f"SELECT %(kind)s::text AS kind, name, options - 'headers' AS options FROM outbox.{table['relname']}",
-        kind=table["relname"])]
+        connection, f"""SELECT %(kind)s::text AS kind, {"target::text" if table["relname"] == "pull" else "name"} AS name,
+                               options - 'headers' AS options FROM outbox.{table["relname"]}""", kind=table["relname"])]
 
 
 def queues_in(connection: Connection) -> list[Row]:

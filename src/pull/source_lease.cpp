@@ -1,0 +1,185 @@
+#include "pull/source_lease.hpp"
+
+#include "pg/encoding.hpp"
+#include "pg/settings.hpp"
+#include "pg/typed_query.hpp"
+#include "relay/store/parked_table.hpp"
+#include "transport/amqp/amqp_url.hpp"
+#include "worker/notes.hpp"
+#include "worker/worker.hpp"
+
+namespace outbox::pull {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+// Each beat is a write at the source. outbox.claim_lease() waits for two, and a little longer.
+constexpr auto beat_interval = 2 * SourceLease::interval;
+constexpr auto release_patience = 500ms;
+// How long the advisory lock must be free. The holder needs only a round trip to take it again, unless it has to wait
+// for a pooler or to reconnect. A puller that has never seen a holder is usually the only one, and should start soon.
+constexpr auto free_after_holder = 5s;
+constexpr auto free_at_first = 100ms;
+
+// The topics of notes, so that a holder stays one while workers take turns, and after an error.
+constexpr const char *generation_note = "generation of the lease";
+constexpr const char *lock_note = "may take the lock at";
+
+// The first number spells "obox". A look at pg_locks, unlike an attempt, cannot be in the holder's way.
+constexpr const char *try_lock = "SELECT pg_try_advisory_xact_lock(1868722040, $1::oid::int)";
+constexpr const char *find_lock = R"sql(
+    SELECT FROM pg_locks JOIN pg_database AS d ON d.oid = database
+     WHERE datname = current_database() AND locktype = 'advisory' AND (classid, objid, objsubid) = (1868722040, $1::oid, 2))sql";
+// The last statement of a transaction keeps its snapshot until the next one starts. This one takes none.
+constexpr const char *drop_snapshot = "SHOW transaction_isolation";
+
+constexpr const char *select_claim = R"sql(
+    SELECT answer, generation, left(missing[1], 80), cardinality(missing)
+      FROM outbox.claim_lease($1, $2, nullif($3, '')::jsonb))sql";
+
+// A failover keeps the server's ID. A restored backup or another copy gets a new one, because it may be for staging.
+constexpr const char *select_server_and_destinations = R"sql(
+    SELECT left(encode(sha256((log_id || restore_mark)::bytea), 'hex'), 16), outbox.destination_addresses($1)::text
+      FROM outbox.installation)sql";
+
+// SQL cannot read the setting. "": there is none.
+std::string default_broker()
+{
+    if (*pg::settings::amqp_url() == '\0')
+        return {};
+    const transport::AmqpUrl url = transport::parse_amqp_url(pg::settings::amqp_url());
+    std::string address;
+    for (const transport::Endpoint &endpoint : url.endpoints)
+        address += endpoint.text() + ',';
+    return relay::in_database(address + url.vhost);
+}
+
+// The call is part of the message, because the statistics show no hint.
+SourceError refusal(const std::string &server, const std::optional<std::string> &first_missing, int count)
+{
+    const std::string call =
+        ". To replace that server anyway, call outbox.allow_puller('" + server + "') at the source";
+    if (!first_missing)
+        return SourceError("the former second server had no destination with an address to compare" + call,
+                           "With only handlers and consumers, the source cannot tell a replacement from staging.");
+    const std::string others = count > 1 ? " and " + std::to_string(count - 1) + " more" : "";
+    return SourceError("this server lacks the former second server's " + *first_missing + others + call,
+                       "Create each with its former name and address. The table outbox.sql_edition_destination at the "
+                       "source has all names.");
+}
+
+} // namespace
+
+SourceLease::SourceLease(const Plan &plan, const TableShape &shape, SourceSession::Attend attend)
+    : shape_(shape), attend_(std::move(attend)), session_(plan.login, [this] { attend_(); }),
+      is_claimed_(may_keep_rows(session_, plan)), generation_(worker::notes::find(generation_note).value_or(0))
+{
+    if (plan.keeps_rows() && !is_claimed_)
+        throw cannot_keep_rows();
+}
+
+bool SourceLease::hold()
+{
+    is_held_ ? renew() : try_to_hold();
+    return is_held_;
+}
+
+void SourceLease::renew()
+{
+    if (!is_held_ || Clock::now() < renew_at_)
+        return;
+    is_held_ = false; // after an exception, the session is in the middle of a statement
+    if (!is_claimed_)
+        session_.exchange({{"ROLLBACK"}}); // alone, or a pooler would not get its connection back
+    try_to_hold();
+}
+
+void SourceLease::try_to_hold()
+{
+    renew_at_ = Clock::now() + (is_claimed_ ? beat_interval : interval);
+    is_held_ = is_claimed_ ? claim() : has_stayed_free() && lock();
+}
+
+void SourceLease::release()
+try {
+    attend_ = [deadline = Clock::now() + release_patience] {
+        if (Clock::now() > deadline)
+            throw SourceError("the source did not answer");
+    };
+    if (std::exchange(is_held_, false) && is_claimed_)
+        session_.select("SELECT outbox.release_lease($1)", {generation()});
+} catch (const SourceError &) {
+    // The lease expires instead.
+}
+
+bool SourceLease::claim()
+{
+    static pg::Query<std::string, pg::Value> select(select_server_and_destinations);
+    std::string server;
+    std::string destinations;
+    relay::in_transaction("listing the destinations", [&] {
+        const auto [id, addresses] = select({default_broker()}).at(0);
+        server = id;
+        destinations = pg::utf8(addresses.value_or(""));
+    });
+    // A destination that is added later gets none of the pulled events, and the source would then delete them.
+    if (destinations.empty())
+        throw SourceError("no relay or webhook would get the pulled events",
+                          "Create your destinations. For RabbitMQ, set outbox_relay.amqp_url.");
+    const auto ask = [&](const std::string &given) {
+        return session_.select(select_claim, {server, generation(), given}).at(0);
+    };
+    SourceSession::Row row = ask(std::exchange(sent_destinations_, destinations) == destinations ? "" : destinations);
+    if (row.front() == "free")
+        row = ask(destinations);
+    if (row.front() == "refused")
+        throw refusal(server, row.at(2), std::stoi(row.at(3).value()));
+    if (row.front() != "granted")
+        return false;
+    generation_ = std::stoull(row.at(1).value());
+    worker::notes::add(generation_note, worker::notes::forever, generation_);
+    return true;
+}
+
+bool SourceLease::lock()
+{
+    bool is_granted = false;
+    const auto take_result = [&](const SourceSession::Row &row) { is_granted = row.at(0) == "t"; };
+    session_.begin({{try_lock, {shape_.oid}, take_result}, {drop_snapshot}});
+    if (!is_granted) {
+        session_.exchange({{"ROLLBACK"}});
+        worker::notes::add_time(lock_note, Clock::time_point::max());
+    }
+    return is_granted;
+}
+
+bool SourceLease::is_locked()
+{
+    const bool is_found = !session_.select(find_lock, {shape_.oid}).empty();
+    if (is_found)
+        worker::notes::add_time(lock_note, Clock::time_point::max());
+    return is_found;
+}
+
+// The note has the time from which this puller may take the lock. It is in the past for the last holder, and the
+// highest time while another puller has the lock.
+bool SourceLease::has_stayed_free()
+{
+    const std::optional<Clock::time_point> allowed_at = worker::notes::find_time(lock_note);
+    if (allowed_at && *allowed_at <= Clock::now())
+        return true;
+    if (is_locked())
+        return false;
+    if (allowed_at) {
+        worker::notes::add_time(lock_note, std::min(*allowed_at, Clock::now() + free_after_holder));
+        return false;
+    }
+    const Clock::time_point until = Clock::now() + free_at_first;
+    while (Clock::now() < until)
+        relay::wait_for_latch(until, relay::Wait::retry);
+    worker::notes::add_time(lock_note, until);
+    return true;
+}
+
+} // namespace outbox::pull
