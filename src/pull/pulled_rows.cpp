@@ -125,6 +125,10 @@ Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std
     });
     MemoryContext caller = MemoryContextSwitchTo(per_row);
     for (const SourceRow &row : rows) {
+        if (row.is_stored) {
+            ++appended.duplicates;
+            continue;
+        }
         MemoryContextReset(per_row);
         log::NewEvent event{};
         TimestampTz deliver_at = 0;

@@ -90,7 +90,7 @@ void SourceTable::refresh_shape()
     settle_ = with_given_rows(plan_.marker_assignments.empty()
                                   ? "DELETE FROM " + table + " USING"
                                   : "UPDATE " + table + " SET " + plan_.marker_assignments + " FROM") +
-              " RETURNING source.xmin";
+              " RETURNING source.xmin, pulled_place";
 }
 
 bool SourceTable::is_read(int field) const
@@ -232,7 +232,8 @@ std::string SourceTable::with_given_rows(const std::string &start) const
         condition +=
             " AND source." + shape_.key[i] + " = " + (value.ends_with("[]") ? value : "ANY (ARRAY[" + value + "])");
     }
-    return start + " unnest(" + sql_list(arrays) + ") AS pulled (" + sql_list(names) + ") WHERE " + condition;
+    return start + " unnest(" + sql_list(arrays) + ") WITH ORDINALITY AS pulled (" + sql_list(names) +
+           ", pulled_place) WHERE " + condition;
 }
 
 // The first array has the xmin of each row, and the others have the columns of its key.
@@ -294,6 +295,14 @@ bool SourceTable::confirm_start()
     return !late;
 }
 
+void SourceTable::recognize_missed(std::vector<SourceRow> &rows)
+{
+    const auto missed = std::exchange(missed_, {});
+    for (SourceRow &row : rows)
+        if (const auto found = missed.find(row.key); found != missed.end())
+            row.is_stored = !row.is_too_large && found->second.fields == row.fields;
+}
+
 SourceTable::Batch SourceTable::read(std::size_t most, const std::vector<SourceSession::Statement> &further)
 {
     const auto now = std::chrono::steady_clock::now();
@@ -305,6 +314,7 @@ SourceTable::Batch SourceTable::read(std::size_t most, const std::vector<SourceS
         start = search_start_.start(now);
         batch = read_from(start, most, further);
     }
+    recognize_missed(batch.rows);
     // An empty batch that is not all says nothing about the first pending row.
     if (shape_.sequence.empty() || (batch.rows.empty() && !batch.is_all))
         return batch;
@@ -410,12 +420,20 @@ std::vector<SourceRow> SourceTable::salvage_first_row(std::optional<std::int64_t
 std::string SourceTable::settle(std::span<const SourceRow> rows)
 {
     std::vector<SourceRow> pulled; // without their fields
+    std::vector<const SourceRow *> unmarked;
     for (const SourceRow &row : rows)
-        if (row.is_too_large)
+        if (row.is_too_large) {
             pass_over(row);
-        else
+        } else {
             pulled.push_back({.key = row.key, .xmin = row.xmin});
+            unmarked.push_back(&row);
+        }
     const auto marked = session_.select(settle_, arrays_of(pulled));
+    for (const SourceSession::Row &row : marked)
+        unmarked.at(number_in(row.back()).value() - 1) = nullptr;
+    for (const SourceRow *row : unmarked)
+        if (row != nullptr)
+            missed_.emplace(row->key, *row);
     return marked.empty() || plan_.marker_assignments.empty() ? "" : marked.front().front().value_or("");
 }
 

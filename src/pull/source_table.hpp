@@ -3,7 +3,8 @@
 //
 // A read starts at the first pending row, because a cursor would skip a transaction that commits late. If that is slow,
 // search_start.hpp says which rows it may skip. Rows are addressed by key, because a ctid is not unique in a
-// partitioned table, and by xmin, because a key can be reused.
+// partitioned table, and by xmin, because a key can be reused. A rewrite such as pg_repack changes xmin too. So if a
+// mark misses a row, and the next read finds that row with the same fields, it is only marked.
 //
 // The source measures each row, and sends only the short fields of one that is too large. The source then has the only
 // copy of that row, so it is neither marked nor deleted. Later reads pass over it.
@@ -12,6 +13,7 @@
 #include "pull/search_start.hpp"
 #include "pull/source_checks.hpp"
 
+#include <map>
 #include <span>
 
 namespace outbox::pull {
@@ -26,6 +28,7 @@ struct SourceRow {
     std::optional<std::int64_t> number; // from the shape's sequence
     std::string error;                  // why the source cannot send one of the fields; "": it can
     bool is_too_large = false;          // its long fields were not read
+    bool is_stored = false;             // only its mark is missing
 };
 
 class SourceTable {
@@ -80,6 +83,7 @@ class SourceTable {
     void reject_as_too_large(SourceRow &row, std::size_t size) const;
     SequenceState read_sequence();
     bool confirm_start();
+    void recognize_missed(std::vector<SourceRow> &rows);
     Batch read_from(std::optional<std::int64_t> start, std::size_t most,
                     const std::vector<SourceSession::Statement> &further);
     std::string with_given_rows(const std::string &start) const;
@@ -94,6 +98,7 @@ class SourceTable {
     SearchStart search_start_;
     std::string settle_;
     std::vector<std::string> passed_over_;
+    std::map<std::vector<std::string>, SourceRow> missed_; // by the last settle(), under their keys
     std::size_t rows_that_fit_ = 16;
 };
 

@@ -8,7 +8,7 @@ import pytest
 from harness import handlers, sources
 from harness.pages import blocks, section
 from harness.sources import PLANE, adopt, as_owner, insert, payloads, pending, prepare, problems, wait_drained, wait_pull
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked, wait_until
 
 
 @pytest.fixture
@@ -69,6 +69,23 @@ def test_the_lease_follows_a_table_that_is_replaced(pg, source):
     wait_pull(pg, "state = 'idle'")
     as_owner(source, "DROP TABLE outbox;" + PLANE)
     wait_until(lambda: source.execute("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = 'outbox'::regclass"))
+
+
+@pytest.mark.parametrize("keep_rows", [True, False])
+def test_a_rewrite_between_the_read_and_the_mark_makes_no_second_event(pg, source, keep_rows):
+    """ALTER TABLE gives each row a new xmin, as pg_repack and REPACK (CONCURRENTLY) do. The row that changes is a new event."""
+    prepare(pg, source, "CREATE TABLE outbox (id serial PRIMARY KEY, type text DEFAULT 't', payload json, sent boolean, n int)")
+    adopt(pg, keep_rows=keep_rows, columns={} if keep_rows else {"processed": None})
+    pg.execute("SELECT outbox.pause_destination('pull', 'remote.outbox')")
+    wait_pull(pg, "state = 'paused' AND pid IS NULL")
+    source.execute("INSERT INTO outbox (payload) VALUES ('1'), ('1'), ('3')")
+    with source.connect(autocommit=False) as migration:
+        migration.execute("LOCK outbox IN SHARE MODE")
+        pg.execute("SELECT outbox.resume_destination('pull', 'remote.outbox')")
+        wait_blocked(source)
+        migration.execute("ALTER TABLE outbox ALTER n TYPE bigint; UPDATE outbox SET payload = '7' WHERE id = 3")
+    wait_until(lambda: not source.execute("SELECT 1 FROM outbox WHERE sent IS NOT TRUE"))
+    assert payloads(pg) == list("1137")
 
 
 def test_a_row_that_cannot_be_converted_is_a_dead_letter_with_its_bytes(pg, source):
