@@ -154,8 +154,7 @@ End PullWorker::work_until_end()
         const std::uint32_t changes = config_changes();
         worker::report_next_work(Clock::now() + rest_between_turns(pause));
         do {
-            attend_process();
-            if (const auto delay = lease_ ? report_failure([&] { lease_->renew(); }) : std::nullopt)
+            if (const auto delay = report_failure([&] { attend(); }))
                 until = Clock::now() + *delay;
             if (worker::yield_requested()) {
                 worker::notes::add_time(last_row_note, last_row_at_);
@@ -182,9 +181,9 @@ milliseconds PullWorker::rest_between_turns(milliseconds pause)
 
 void PullWorker::attend()
 {
-    attend_process();
     if (lease_)
         lease_->renew();
+    attend_process();
 }
 
 void PullWorker::attend_process()

@@ -16,7 +16,7 @@ using namespace std::chrono_literals;
 
 // Each beat is a write at the source. outbox.claim_lease() waits for two, and a little longer.
 constexpr auto beat_interval = 2 * SourceLease::interval;
-constexpr auto release_patience = 500ms;
+constexpr auto shutdown_patience = 500ms; // for a claim that is under way, and then for the release
 // How long the advisory lock must be free. The holder needs only a round trip to take it again, unless it has to wait
 // for a pooler or to reconnect. A puller that has never seen a holder is usually the only one, and should start soon.
 constexpr auto free_after_holder = 5s;
@@ -72,11 +72,18 @@ SourceError refusal(const std::string &server, const std::optional<std::string> 
 } // namespace
 
 SourceLease::SourceLease(const Plan &plan, const TableShape &shape, SourceSession::Attend attend)
-    : shape_(shape), attend_(std::move(attend)), session_(plan.login, [this] { attend_(); }),
+    : shape_(shape), attend_(std::move(attend)), session_(plan.login, [this] { attend_unless_claiming(); }),
       is_claimed_(may_keep_rows(session_, plan)), generation_(worker::notes::find(generation_note).value_or(0))
 {
     if (plan.keeps_rows() && !is_claimed_)
         throw cannot_keep_rows();
+}
+
+// A shutdown that interrupted a claim could not release the lease.
+void SourceLease::attend_unless_claiming()
+{
+    if (Clock::now() >= claimed_at_ + shutdown_patience)
+        attend_();
 }
 
 bool SourceLease::hold()
@@ -103,7 +110,7 @@ void SourceLease::try_to_hold()
 
 void SourceLease::release()
 try {
-    attend_ = [deadline = Clock::now() + release_patience] {
+    attend_ = [deadline = Clock::now() + shutdown_patience] {
         if (Clock::now() > deadline)
             throw SourceError("the source did not answer");
     };
@@ -127,6 +134,7 @@ bool SourceLease::claim()
     if (destinations.empty())
         throw SourceError("no relay or webhook would get the pulled events",
                           "Create your destinations. For RabbitMQ, set outbox_relay.amqp_url.");
+    claimed_at_ = Clock::now();
     const auto ask = [&](const std::string &given) {
         return session_.select(select_claim, {server, generation(), given}).at(0);
     };

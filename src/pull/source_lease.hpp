@@ -34,6 +34,7 @@ class SourceLease {
   private:
     using Clock = std::chrono::steady_clock;
 
+    void attend_unless_claiming();
     void try_to_hold();
     bool claim();
     bool lock();
@@ -42,6 +43,7 @@ class SourceLease {
 
     const TableShape &shape_;
     SourceSession::Attend attend_;
+    Clock::time_point claimed_at_{};
     SourceSession session_;
     bool is_claimed_ = false; // otherwise it is the advisory lock
     bool is_held_ = false;
