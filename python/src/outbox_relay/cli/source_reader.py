@@ -15,7 +15,7 @@ from outbox_relay.cli.output import warn
 PAGE_EVENTS = 200
 
 POSITION = """
-    SELECT last_value - (NOT is_called)::int AS last_id,
+    SELECT last_value - (NOT is_called)::int AS last_id, pg_relation_filenode(tableoid) AS file,
            (SELECT coalesce(max(pull_order), 0) FROM outbox.sql_edition_kept) AS last_kept
       FROM outbox.sql_edition_event_id_seq"""
 # A transaction that has taken an ID holds this lock until it ends. PREPARE TRANSACTION changes the holder's name.
@@ -55,6 +55,7 @@ class SourceReader:
         if self._query("SELECT 1 WHERE pg_is_in_recovery()"):
             raise Failure("cannot follow the events on a standby", "It cannot tell which events were missed. Use the primary.")
         (now,) = self._query(POSITION)
+        self._file = now["file"]
         self._last_id, self._last_kept, self._unseen = now["last_id"], now["last_kept"], ids_after(now["last_id"])
         # The IDs up to _settled_id are accounted for. Those up to _awaited_id will be once the _awaited writers have ended.
         self._settled_id = self._awaited_id = self._last_id
@@ -83,10 +84,11 @@ class SourceReader:
     def new_events(self) -> Iterator[Row]:
         """Yields the events that have committed since the last call. The writers are listed first: one that has ended by then
         has left all of its events for the read."""
-        last_id = self._query(POSITION)[0]["last_id"]
-        if last_id < self._last_id:     # the sequence was restarted
+        (now,) = self._query(POSITION)
+        last_id = now["last_id"]
+        if last_id < self._last_id or now["file"] != self._file:      # the sequence was restarted
             self._unseen, self._settled_id, self._awaited_id = ids_after(0), 0, 0
-        self._last_id = last_id
+        self._last_id, self._file = last_id, now["file"]
         if last_id == self._settled_id:
             return
         writers = {row["name"] for row in self._query(WRITERS)}
