@@ -29,8 +29,12 @@ constexpr auto lookup_patience = 2s;
 // - The source ends the transaction of a puller that has vanished, which releases its lease.
 // - A mark that a crash loses only makes a duplicate, which the log refuses.
 // - The statistics of a queue are always stale, and only an index scan skips its dead rows from then on.
+//
+// Its result changes with a restart or a crash, which resets the statistics. Before version 15, reading those is slow.
 constexpr const char *configure = R"sql(
-    SELECT pg_catalog.set_config(name, value, true)
+    SELECT pg_catalog.count(pg_catalog.set_config(name, value, true)), pg_catalog.pg_postmaster_start_time(),
+           CASE WHEN pg_catalog.current_setting('server_version_num')::pg_catalog.int4 OPERATOR(pg_catalog.>=) 150000
+                THEN pg_catalog.pg_stat_get_bgwriter_stat_reset_time() END
       FROM (VALUES ('search_path', 'pg_catalog, pg_temp'), ('lock_timeout', '5s'),
                    ('client_encoding', CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'SQL_ASCII'
                                             THEN 'SQL_ASCII' ELSE 'UTF8' END),
@@ -115,9 +119,15 @@ void SourceSession::connect(const transport::SqlConnection::Target &target)
         }
 }
 
+// Behind a pooler, the connection can outlive a crash of the source, which may have taken back rows that were read.
 void SourceSession::begin(std::vector<Statement> statements)
 {
-    statements.insert(statements.begin(), {{"BEGIN ISOLATION LEVEL READ COMMITTED"}, {configure}});
+    const auto compare_start = [this](Row start) {
+        if (!start_.empty() && start != start_)
+            throw SourceError("the source has restarted");
+        start_ = std::move(start);
+    };
+    statements.insert(statements.begin(), {{"BEGIN ISOLATION LEVEL READ COMMITTED"}, {configure, {}, compare_start}});
     exchange(std::move(statements));
 }
 

@@ -66,6 +66,7 @@ class SourceSession {
 
     Attend attend_;
     std::unique_ptr<transport::SqlConnection> connection_;
+    Row start_; // of the source's server
 };
 
 } // namespace outbox::pull

@@ -10,6 +10,7 @@ import pytest
 from harness import handlers, sources, sql_edition
 from harness.pgbouncer import pgbouncer
 from harness.sources import PLANE, adopt, as_owner, import_tables, prepare, wait_pull
+from harness.waiting import wait_blocked, wait_until
 
 
 @pytest.fixture
@@ -52,6 +53,20 @@ def test_a_crash_of_the_source_takes_back_no_change_whose_event_was_pulled(pg, s
     source.restart("immediate")
     assert source.value("SELECT count(*) FROM changes") == 3
     assert not source.execute("SELECT data FROM pg_logical_slot_get_changes('other', NULL, NULL) WHERE data ^@ 'message'")
+
+
+def test_a_crash_of_the_source_behind_a_pooler_discards_the_rows_that_were_read(pg, source, kind):
+    with pgbouncer(source, kind.user, pool_size=3, password=sources.PASSWORD, login_retry=1) as port:
+        kind.start(port)
+        wait_pull(pg, "state = 'idle'")
+        with pg.connect(autocommit=False) as blocker:
+            blocker.execute("LOCK outbox.event_0")      # the puller measures the log between its read and the flush
+            source.execute(f"SET LOCAL synchronous_commit = off; INSERT INTO changes DEFAULT VALUES; {kind.write}")
+            wait_blocked(pg, pg.pids("outbox_relay pull")[0])
+            source.restart("immediate")
+        source.execute(f"INSERT INTO changes DEFAULT VALUES; {kind.write.replace('1', '2')}")
+        wait_until(lambda: "2" in sources.payloads(pg))
+    assert len(sources.payloads(pg)) == source.value("SELECT count(*) FROM changes")
 
 
 def test_pg_repack_and_a_poolers_pause_do_not_wait_for_the_pull(pg, source, kind, note):
