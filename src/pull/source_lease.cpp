@@ -31,6 +31,8 @@ constexpr const char *try_lock = "SELECT pg_try_advisory_xact_lock(1868722040, $
 constexpr const char *find_lock = R"sql(
     SELECT FROM pg_locks JOIN pg_database AS d ON d.oid = database
      WHERE datname = current_database() AND locktype = 'advisory' AND (classid, objid, objsubid) = (1868722040, $1::oid, 2))sql";
+// Whether the SQL edition has ever granted its lease. The size of a table, unlike its rows, needs no privilege.
+constexpr const char *find_lease = "SELECT WHERE pg_relation_size(to_regclass('outbox.sql_edition_lease')) > 0";
 // The last statement of a transaction keeps its snapshot until the next one starts. This one takes none.
 constexpr const char *drop_snapshot = "SHOW transaction_isolation";
 
@@ -72,8 +74,9 @@ SourceError refusal(const std::string &server, const std::optional<std::string> 
 } // namespace
 
 SourceLease::SourceLease(const Plan &plan, const TableShape &shape, SourceSession::Attend attend)
-    : shape_(shape), attend_(std::move(attend)), session_(plan.login, [this] { attend_unless_claiming(); }),
-      is_claimed_(may_keep_rows(session_, plan)), generation_(worker::notes::find(generation_note).value_or(0))
+    : is_sql_edition_(plan.is_sql_edition), shape_(shape), attend_(std::move(attend)),
+      session_(plan.login, [this] { attend_unless_claiming(); }), is_claimed_(may_keep_rows(session_, plan)),
+      generation_(worker::notes::find(generation_note).value_or(0))
 {
     if (plan.keeps_rows() && !is_claimed_)
         throw cannot_keep_rows();
@@ -152,6 +155,9 @@ bool SourceLease::claim()
 
 bool SourceLease::lock()
 {
+    if (is_sql_edition_ && !session_.select(find_lease).empty())
+        throw SourceError("the source has a lease, which only a puller with the purpose \"pull\" can take",
+                          "Call outbox.grant_access('ROLE', 'pull') for the puller's role at the source.");
     bool is_granted = false;
     const auto take_result = [&](const SourceSession::Row &row) { is_granted = row.at(0) == "t"; };
     session_.begin({{try_lock, {shape_.oid}, take_result}, {drop_snapshot}});

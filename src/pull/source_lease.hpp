@@ -18,7 +18,7 @@ class SourceLease {
   public:
     static constexpr std::chrono::milliseconds interval{1000};
 
-    // The plan and the shape must outlive it.
+    // The shape must outlive it.
     SourceLease(const Plan &plan, const TableShape &shape, SourceSession::Attend attend);
 
     // Takes or renews the lease. False: another puller has it.
@@ -41,6 +41,7 @@ class SourceLease {
     bool has_stayed_free();
     bool is_locked();
 
+    bool is_sql_edition_;
     const TableShape &shape_;
     SourceSession::Attend attend_;
     Clock::time_point claimed_at_{};

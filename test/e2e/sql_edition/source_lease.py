@@ -174,6 +174,36 @@ def test_a_server_that_has_crashed_goes_on_but_its_snapshot_waits_while_it_beats
     assert claim("original", generation) == ("taken", None)
 
 
+def test_a_puller_without_the_lease_gets_no_event(make_server, source, set_up, receiver):
+    set_up()
+    source.execute("""CREATE ROLE plain LOGIN; GRANT USAGE ON SCHEMA outbox TO plain;
+                      GRANT SELECT, DELETE ON outbox.sql_edition_event TO plain""")
+    wait_recorded(source, 'webhook "crm"')
+    other = make_server().start().install()
+    other.execute(f"""CREATE EXTENSION postgres_fdw;
+        CREATE SERVER app FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '{source.port}', dbname 'postgres');
+        CREATE USER MAPPING FOR CURRENT_USER SERVER app OPTIONS (user 'plain');
+        IMPORT FOREIGN SCHEMA outbox LIMIT TO (sql_edition_event) FROM SERVER app INTO public;
+        SELECT outbox.adopt('public.sql_edition_event', '{{"keep_for": 0}}')""")
+    wait_pull(other, "detail ~ 'has a lease'")
+    emit(source, *range(1, 21))
+    assert first_arrivals(receiver.wait(20)) == in_order(1, 20) and not other.execute("TABLE outbox.event")
+    for statement in "SELECT outbox.keep_events('{}', '{}', 9e18::bigint)", "DELETE FROM outbox.sql_edition_kept":
+        with pytest.raises(psycopg.errors.ObjectInUse, match="only the holder of the lease"):
+            roles.run(source, "relay", statement)
+
+
+@pytest.mark.parametrize("statement", ["DELETE FROM", "TRUNCATE"])
+def test_a_source_whose_kept_events_are_removed_has_not_gone_back(source, set_up, receiver, statement):
+    receiver.answer = lambda request: 503
+    pg = set_up()
+    for number in 1, 2:
+        emit(source, number)
+        wait_pull(pg, f"pulled = {number}")
+        roles.run(source, "ann", f"{statement} outbox.sql_edition_kept")
+    assert "source went back" not in problems(pg)
+
+
 @pytest.mark.parametrize("moves", [False, True])
 def test_a_source_that_went_back_starts_a_new_epoch_and_is_reported(make_server, source, set_up, receiver, moves):
     pg = set_up()

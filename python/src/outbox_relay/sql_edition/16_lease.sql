@@ -87,16 +87,37 @@ CREATE OR REPLACE FUNCTION outbox.check_lease(held bigint, seen bigint DEFAULT N
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     last bigint;
+    last_kept bigint;
 BEGIN
     PERFORM pg_advisory_xact_lock('outbox.sql_edition_kept'::regclass::bigint << 32);
+    SELECT max(pull_order) INTO last_kept FROM outbox.sql_edition_kept;     -- first, as a TRUNCATE locks the tables in this order
     SELECT last_order INTO last FROM outbox.sql_edition_lease WHERE generation = held;
     IF NOT FOUND THEN
         RAISE object_in_use USING MESSAGE = 'this server no longer has the lease';
     ELSIF seen > coalesce(last, -1) THEN
         UPDATE outbox.sql_edition_lease SET last_order = seen;
     END IF;
-    RETURN CASE WHEN last IS NOT NULL THEN greatest(last, (SELECT max(pull_order) FROM outbox.sql_edition_kept)) END;
+    PERFORM set_config('outbox.has_lease', 'on', true);
+    RETURN CASE WHEN last IS NOT NULL THEN greatest(last, last_kept) END;
 END $$;
+
+-- A puller that does not ask for the lease must not take events. The installer may delete kept events, and their highest
+-- number is then saved, or the puller would find that this database went back.
+CREATE OR REPLACE FUNCTION outbox.guard_kept_events() RETURNS trigger
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF pg_has_role(session_user, current_user, 'MEMBER') THEN
+        UPDATE outbox.sql_edition_lease SET last_order = greatest(last_order, (SELECT max(pull_order) FROM outbox.sql_edition_kept));
+    ELSIF EXISTS (SELECT FROM outbox.sql_edition_lease) THEN
+        RAISE object_in_use USING MESSAGE = 'only the holder of the lease may change the kept events',
+            HINT = 'Update outbox_relay on this second server.';
+    END IF;
+    RETURN NULL;
+END $$;
+IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'outbox.sql_edition_kept'::regclass AND tgname = 'guard') THEN
+    CREATE TRIGGER guard BEFORE INSERT OR DELETE OR TRUNCATE ON outbox.sql_edition_kept
+        WHEN (current_setting('outbox.has_lease', true) IS DISTINCT FROM 'on') EXECUTE FUNCTION outbox.guard_kept_events();
+END IF;
 
 CREATE OR REPLACE FUNCTION outbox.release_lease(held bigint) RETURNS void
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
