@@ -24,19 +24,26 @@ COMMENT ON VIEW outbox.destination_state IS
 
 -- The source of a pull compares these with those of the former second server. An address is what tells production's destination
 -- from that of staging, without the credentials, which can change in between. A webhook's path can be a secret, so it is hashed.
+-- The relay "default" gets its row only with the first event.
 CREATE OR REPLACE FUNCTION outbox.destination_addresses(default_broker text) RETURNS jsonb
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT jsonb_object_agg(format('%s "%s"', kind, name),
-                            encode(sha256(convert_to(regexp_replace(address, '//[^/?#]*@', '//'), 'UTF8')), 'hex'))
-      FROM (SELECT 'webhook', name, url FROM outbox.webhook
-            UNION ALL
-            SELECT 'relay', name, broker || jsonb_build_array(options -> 'exchange', options -> 'routing_key')::text
-              FROM outbox.relay, LATERAL (SELECT CASE
-                       WHEN options ? 'server' THEN (SELECT jsonb_object_agg(option_name, option_value)::text
-                                                       FROM pg_foreign_server, pg_options_to_table(srvoptions)
-                                                      WHERE srvname = options ->> 'server' AND option_name !~ '^(tls|credentials)')
-                       WHEN NOT options ?| '{handler, consumer}' THEN nullif(default_broker, '') END) AS b (broker)
-             WHERE NOT options ? 'webhooks' AND NOT (unused AND options = '{}' AND broker IS NULL)) AS d (kind, name, address)
+    WITH relays AS (
+        SELECT name, options, unused FROM outbox.relay WHERE NOT options ? 'webhooks'
+        UNION ALL
+        SELECT 'default', '{}', true
+         WHERE NOT EXISTS (TABLE outbox.dropped_default) AND NOT EXISTS (SELECT FROM outbox.relay WHERE name = 'default')
+    ), addresses (kind, name, address) AS (
+        SELECT 'webhook', name, regexp_replace(url, '//[^/?#]*@', '//') FROM outbox.webhook
+        UNION ALL
+        SELECT 'relay', name, broker || jsonb_build_array(options -> 'exchange', options -> 'routing_key')::text
+          FROM relays, LATERAL (SELECT CASE
+                   WHEN options ? 'server' THEN (SELECT jsonb_object_agg(option_name, option_value)::text
+                                                   FROM pg_foreign_server, pg_options_to_table(srvoptions)
+                                                  WHERE srvname = options ->> 'server' AND option_name !~ '^(tls|credentials)')
+                   WHEN NOT options ?| '{handler, consumer}' THEN nullif(default_broker, '') END) AS b (broker)
+         WHERE NOT (unused AND options = '{}' AND broker IS NULL)
+    )
+    SELECT jsonb_object_agg(format('%s "%s"', kind, name), encode(sha256(convert_to(address, 'UTF8')), 'hex')) FROM addresses
 $$;
 COMMENT ON FUNCTION outbox.destination_addresses IS
     'Internal. A hash of the address of each relay and webhook, by kind and name. Null if nothing would get an event.';

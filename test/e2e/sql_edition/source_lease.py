@@ -80,6 +80,12 @@ def test_events_wait_until_a_replacement_has_each_destination(source, set_up, re
     assert sorted(request.path.rpartition("/")[2] for request in receiver.wait(2)) == ["crm", "customer"]
 
 
+def test_a_broker_alone_is_a_destination_before_the_first_event(source, set_up):
+    emit(source, 1)
+    wait_pull(set_up({}, outbox_relay__amqp_url=f"amqp://127.0.0.1:{processes.free_port()}"), "pulled = 1", 20)
+    wait_recorded(source, 'relay "default"')
+
+
 def test_a_pull_that_starts_before_any_destination_waits(make_server, source, receiver):
     emit(source, 1)
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start().install()
