@@ -1,4 +1,4 @@
-"""Pulling the SQL edition, whose source keeps each event until it is delivered, against the last release, which deletes it."""
+"""Pulling the SQL edition, whose source keeps each event until it is delivered, against the last release."""
 
 import time
 from collections.abc import Iterator
@@ -17,7 +17,8 @@ QUEUE = "bench_default"
 PULL = "remote.sql_edition_event"
 TABLE = "CREATE TABLE item (id bigserial PRIMARY KEY, body text); SELECT outbox.track('item')"
 INSERT = "INSERT INTO item (body) SELECT repeat('x', 450) FROM generate_series(1, %s::int) RETURNING id::text"
-IS_EMPTY = "SELECT NOT EXISTS (TABLE outbox.sql_edition_event)"
+IS_EMPTY = """SELECT NOT EXISTS (TABLE outbox.sql_edition_event)
+                 AND NOT EXISTS (SELECT FROM outbox.sql_edition_kept WHERE pull_order > 0)"""
 # The puller releases only positive numbers, so these rows stay.
 FILL_KEPT = f"""
     INSERT INTO outbox.sql_edition_kept (pull_order, pulled_at, id, event_id, event_type, payload, initiator_type, created_at)
@@ -41,9 +42,7 @@ class Side:
         wait_until(lambda: not self.pg.pids("outbox_relay pull"))
 
     def is_drained(self) -> bool:
-        keeps = self.source.value("SELECT to_regclass('outbox.sql_edition_kept') IS NOT NULL")
-        kept = " AND NOT EXISTS (SELECT FROM outbox.sql_edition_kept WHERE pull_order > 0)" if keeps else ""
-        return bool(self.source.value(IS_EMPTY + kept))
+        return bool(self.source.value(IS_EMPTY))
 
     @contextmanager
     def counting_wal(self, result: list[float], events: int) -> Iterator[None]:
