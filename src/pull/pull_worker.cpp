@@ -285,7 +285,7 @@ void PullWorker::connect()
     check_table();
     if (plan_.keeps_rows())
         kept_.open(*source_);
-    lease_.emplace(plan_, source_->shape(), [this] { attend_process(); });
+    lease_.emplace(identity_, plan_, source_->shape(), [this] { attend_process(); });
 }
 
 void PullWorker::disconnect()

@@ -73,8 +73,9 @@ SourceError refusal(const std::string &server, const std::optional<std::string> 
 
 } // namespace
 
-SourceLease::SourceLease(const Plan &plan, const TableShape &shape, SourceSession::Attend attend)
-    : is_sql_edition_(plan.is_sql_edition), shape_(shape), attend_(std::move(attend)),
+SourceLease::SourceLease(const relay::LaneIdentity &identity, const Plan &plan, const TableShape &shape,
+                         SourceSession::Attend attend)
+    : identity_(identity), is_sql_edition_(plan.is_sql_edition), shape_(shape), attend_(std::move(attend)),
       session_(plan.login, [this] { attend_unless_claiming(); }), is_claimed_(may_keep_rows(session_, plan)),
       generation_(worker::notes::find(generation_note).value_or(0))
 {
@@ -129,6 +130,7 @@ bool SourceLease::claim()
     std::string server;
     std::string destinations;
     relay::in_transaction("listing the destinations", [&] {
+        relay::require_extension(identity_);
         const auto [id, addresses] = select({default_broker()}).at(0);
         server = id;
         destinations = pg::utf8(addresses.value_or(""));

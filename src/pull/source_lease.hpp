@@ -11,6 +11,7 @@
 #pragma once
 
 #include "pull/source_checks.hpp"
+#include "relay/lane/lane_config.hpp"
 
 namespace outbox::pull {
 
@@ -18,8 +19,9 @@ class SourceLease {
   public:
     static constexpr std::chrono::milliseconds interval{1000};
 
-    // The shape must outlive it.
-    SourceLease(const Plan &plan, const TableShape &shape, SourceSession::Attend attend);
+    // The identity and the shape must outlive it.
+    SourceLease(const relay::LaneIdentity &identity, const Plan &plan, const TableShape &shape,
+                SourceSession::Attend attend);
 
     // Takes or renews the lease. False: another puller has it.
     bool hold();
@@ -41,6 +43,7 @@ class SourceLease {
     bool has_stayed_free();
     bool is_locked();
 
+    const relay::LaneIdentity &identity_;
     bool is_sql_edition_;
     const TableShape &shape_;
     SourceSession::Attend attend_;

@@ -106,6 +106,12 @@ def test_the_defaults_that_lose_events_or_their_order_are_listed(make_server, co
                                  (10, 'rabbit', '{"server": "mq"}')) AS r (id, name, options)""")
     assert [name for name, _ in listed("routing keys")] == ['relay "split"']
 
+    pg.execute("""CREATE TABLE kept (); CREATE TABLE own ();
+                  INSERT INTO outbox.pull (target, options, log_id, paused_at)
+                  SELECT target::regclass, options::jsonb, log_id, now() FROM outbox.installation,
+                         (VALUES ('kept', '{"keep_for": 172800}'), ('own', '{}')) AS p (target, options)""")
+    assert [name for name, _ in listed("pulls")] == ['pull "public.kept"']
+
 
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["update", "dump"])
