@@ -346,8 +346,8 @@ CREATE OR REPLACE FUNCTION outbox.source_status() RETURNS SETOF outbox.status
       FROM outbox.pull JOIN outbox.pull_problem USING (pull_id) GROUP BY target
     UNION ALL
     SELECT 'pull', target::text, NULL, 'failing', 'losing', 'source went back', rewound_at, NULL, NULL, true,
-           format('found at %s, and destinations may have events of changes that it has lost: outbox.resume_destination() clears '
-                  'this report', date_trunc('second', rewound_at))
+           format('found at %s, and destinations may have events of changes that it has lost: outbox.resume_destination(''pull'', %L) '
+                  'clears this report', date_trunc('second', rewound_at), target)
       FROM outbox.pull WHERE rewound_at IS NOT NULL
 $$;
 COMMENT ON FUNCTION outbox.source_status IS 'Internal. The part of outbox.pull_status() that concerns the SQL edition at a source.';

@@ -37,7 +37,7 @@ constexpr const char *find_lease = "SELECT WHERE pg_relation_size(to_regclass('o
 constexpr const char *drop_snapshot = "SHOW transaction_isolation";
 
 constexpr const char *select_claim = R"sql(
-    SELECT answer, generation, left(missing[1], 80), cardinality(missing)
+    SELECT answer, generation, left(missing[1], 45), cardinality(missing)
       FROM outbox.claim_lease($1, $2, nullif($3, '')::jsonb))sql";
 
 // A failover keeps the server's ID. A restored backup or another copy gets a new one, because it may be for staging.
@@ -57,18 +57,21 @@ std::string default_broker()
     return relay::in_database(address + url.vhost);
 }
 
-// The call is part of the message, because the statistics show no hint.
+// The remedies are part of the message, because the statistics show no hint. They have room for 255 bytes.
 SourceError refusal(const std::string &server, const std::optional<std::string> &first_missing, int count)
 {
-    const std::string call =
-        ". To replace that server anyway, call outbox.allow_puller('" + server + "') at the source";
+    const std::string call = "call outbox.allow_puller('" + server + "') at the source";
     if (!first_missing)
-        return SourceError("the former second server had no destination with an address to compare" + call,
+        return SourceError("the former second server had no destination with an address to compare. Staging needs its "
+                           "own source. If this server replaces that one, " +
+                               call,
                            "With only handlers and consumers, the source cannot tell a replacement from staging.");
     const std::string others = count > 1 ? " and " + std::to_string(count - 1) + " more" : "";
-    return SourceError("this server lacks the former second server's " + *first_missing + others + call,
-                       "Create each with its former name and address. The table outbox.sql_edition_destination at the "
-                       "source has all names.");
+    return SourceError("the source expects " + *first_missing + others +
+                           ", with the former address. Correct the destinations, or on staging, the connection. To "
+                           "give up what is expected, " +
+                           call,
+                       "The table outbox.sql_edition_destination at the source has all names.");
 }
 
 } // namespace

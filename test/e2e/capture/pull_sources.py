@@ -38,7 +38,8 @@ def kind(request, pg, source):
     source.execute("CREATE TABLE changes (id serial PRIMARY KEY)")
     if request.param == "own table":
         as_owner(source, PLANE)
-        return SimpleNamespace(start=pull_own_table, user="plane", write="INSERT INTO outbox (event_type, payload) VALUES ('t', '1')")
+        return SimpleNamespace(start=pull_own_table, user="plane",
+                               write="INSERT INTO outbox (event_type, payload) VALUES ('t', '1')")
     sql_edition.add_puller(sql_edition.install(source))
     return SimpleNamespace(start=pull_sql_edition, user="relay", write="SELECT outbox.emit('t', '1')")
 

@@ -72,9 +72,9 @@ def test_events_wait_until_a_replacement_has_each_destination(source, set_up, re
     emit(source, 1)
 
     second = set_up()
-    refusal(second, 'lacks .* relay "default" and 1 more')
+    refusal(second, 'expects relay "default" and 1 more')
     second.set(outbox_relay__amqp_url=f"amqp://new:password@127.0.0.1:{port}/app?heartbeat=5")
-    refusal(second, 'lacks .* webhook "customer"[.]')
+    refusal(second, 'expects webhook "customer", with')
     second.execute("SELECT outbox.create_webhook('customer', %s), outbox.retry_now('pull', 'public.app')",
                    (receiver.url + "/customer",))
     assert sorted(request.path.rpartition("/")[2] for request in receiver.wait(2)) == ["crm", "customer"]
@@ -103,14 +103,16 @@ def test_staging_gets_no_events_from_the_source_or_its_copy_until_it_is_allowed(
     emit(source, 1)
     copy = copy_of(source, make_server).start()
     staging = set_up({"crm": "/staging"})
-    refusal(staging, 'lacks .* webhook "crm"')
+    call = refusal(staging, 'expects webhook "crm"')
     production.start()
     assert receiver.wait(1)[0].path.endswith("/crm")
+    with pytest.raises(psycopg.errors.ObjectInUse, match="a second server is pulling"):
+        roles.run(source, "ann", call)
 
     apply_config(staging, pulls={"app": pull_entry(copy.port)})
     copy.execute("TRUNCATE outbox.sql_edition_event")
     emit(copy, 2)
-    call = refusal(staging, 'lacks .* webhook "crm"')
+    assert refusal(staging, 'expects webhook "crm"') == call
     with pytest.raises(psycopg.errors.InsufficientPrivilege):
         roles.run(copy, "relay", call)
     with pytest.raises(psycopg.errors.InvalidParameterValue, match="16 hexadecimal digits"):
@@ -133,7 +135,7 @@ def test_the_last_holder_may_change_its_destinations_but_its_restored_backup_may
 
     backup.start().execute("SELECT outbox.apply_config(%s, prune => true)", (moved,))
     backup.resume_restored()
-    refusal(backup, 'lacks .* webhook "crm" and 1 more')
+    refusal(backup, 'expects webhook "crm" and 1 more')
     backup.stop()
     pg.execute("SELECT outbox.apply_config(%s, prune => true)", (moved,))
     pg.restart().execute("SELECT outbox.resume_destination('pull', 'public.app')")
@@ -234,7 +236,7 @@ def test_a_source_that_went_back_starts_a_new_epoch_and_is_reported(make_server,
     pg.restart()
     emit(backup, 4)
     assert receiver.wait(4)[3].json["outboxepoch"] == epochs[2] and problems(pg) == {"source went back": "failing"}
-    pg.execute("SELECT outbox.resume_destination('pull', 'public.app')")
+    pg.execute("SELECT " + pg.value("SELECT substring(detail FROM 'outbox.resume.*[)]') FROM outbox.problems()"))
     assert problems(pg) == {}
 
 
@@ -250,7 +252,8 @@ def test_kept_events_of_1_6_arrive_whichever_server_is_updated_first(make_server
     sql_edition.add_puller(source)
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1")
     current, pg.bin = pg.bin, releases.programs("1.6")
-    apply_config(pg.start().install(), webhooks={"crm": {"url": receiver.url, "critical": True}}, pulls={"app": pull_entry(source.port)})
+    pg.start().install()
+    apply_config(pg, webhooks={"crm": {"url": receiver.url, "critical": True}}, pulls={"app": pull_entry(source.port)})
     emit(source, 1)
     wait_empty(source)
     pg.execute("SELECT outbox.pause_destination('webhook', 'crm')")

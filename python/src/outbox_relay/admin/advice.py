@@ -36,10 +36,10 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "inbox paused": "Resume the inbox, unless this database is a copy that must not consume.",
     },
     "pull": {
-        "pull stalled": "Check the source and its locks. The rows wait there, and the pull retries automatically.",
+        "pull stalled": "Unless that names a remedy, check the source and its locks. The rows wait there, and the pull retries.",
         "pull incomplete": "Give the pull's user a policy that shows all rows, or add the new status to pending_status.",
         "source soon deletes": "Repair or resume the destination with the oldest pending event, or raise the pull's keep_for.",
-        "source went back": "Repair what the destinations have got from the lost changes, and then resume the pull.",
+        "source went back": "Empty and backfill the copies of your tables, and then make that call.",
         "source capture": "Run outbox-relay status at the source, and repair its triggers or rules there.",
         "pull failures": "Insert a corrected row at the source for each dead letter, and only then discard it.",
         "pull paused": "Resume the pull, unless this database is a copy.",

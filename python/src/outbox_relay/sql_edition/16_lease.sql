@@ -132,6 +132,12 @@ BEGIN
             HINT = 'Copy the call from last_error in outbox.pull_stats() on that server.';
     END IF;
     PERFORM pg_advisory_xact_lock('outbox.sql_edition_kept'::regclass::bigint << 32);
+    IF outbox.has_puller() THEN
+        RAISE object_in_use USING MESSAGE = 'a second server is pulling from this database',
+            DETAIL = 'At its next restart, the other server would take its events.',
+            HINT = 'Give a staging server its own source. To replace the second server, stop it first. If it is lost, or this '
+                   || 'database has just started, wait for 20 seconds.';
+    END IF;
     INSERT INTO outbox.sql_edition_lease (puller) VALUES (server) ON CONFLICT (is_only) DO UPDATE SET puller = server;
 END $$;
 COMMENT ON FUNCTION outbox.allow_puller IS

@@ -12,9 +12,9 @@ EXECUTE (SELECT coalesce(string_agg(format('ALTER FUNCTION %s SET search_path = 
            FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
             AND NOT EXISTS (SELECT FROM unnest(proconfig) AS s WHERE s ^@ 'search_path=')
             AND proname <> ALL ('{ask, capture_items, capture_versions, change_of, change_of_lists, check_event_type, checked_headers,
-                                  clock_number, difference, event_type_of, fitted, is_anonymous, last_staged, lock_slots, max_event_size, max_list_items,
-                                  may_be_off, member_of, net_change, net_versions, new_event_id, next_id, only_change, other_tenants,
-                                  parse_array, payload_of, slot_of, stage, unquoted, write_changes}'));
+                                  clock_number, difference, event_type_of, fitted, is_anonymous, last_staged, lock_slots, max_event_size,
+                                  max_list_items, may_be_off, member_of, net_change, net_versions, new_event_id, next_id, only_change,
+                                  other_tenants, parse_array, payload_of, slot_of, stage, unquoted, write_changes}'));
 
 -- Only new objects lose their privileges, so an update keeps what administrators have granted.
 PERFORM outbox.revoke_defaults(format('FUNCTION %s', oid::regprocedure), proacl)

@@ -321,7 +321,8 @@ def cron_jobs(server: Server, connection: Connection, lock_timeout: float) -> tu
 
 def destinations_in(connection: Connection) -> list[Row]:
     tables = query(connection, """SELECT relname FROM pg_class
-                                   WHERE relnamespace = 'outbox'::regnamespace AND relname IN ('relay', 'inbox', 'webhook', 'pull')""")
+                                   WHERE relnamespace = 'outbox'::regnamespace
+                                     AND relname IN ('relay', 'inbox', 'webhook', 'pull')""")
     return [row for table in tables for row in query(
         connection, f"""SELECT %(kind)s::text AS kind, {"target::text" if table["relname"] == "pull" else "name"} AS name,
                                options - 'headers' AS options FROM outbox.{table["relname"]}""", kind=table["relname"])]
