@@ -51,7 +51,8 @@ BEGIN
             UPDATE outbox.inbox AS i SET paused_at = NULL, resumed_by = session_user, log_id = (SELECT log_id FROM outbox.installation)
              WHERE i.name = $2;
         WHEN 'pull' THEN
-            UPDATE outbox.pull SET rewound_at = NULL WHERE target::text = name AND outbox.resting_state(kind, name) IS NULL;
+            UPDATE outbox.source_rewind SET pull_id = NULL
+             WHERE pull_id IN (SELECT pull_id FROM outbox.pull WHERE target::text = name) AND outbox.resting_state(kind, name) IS NULL;
             PERFORM outbox.begin_resume(kind, name);
             UPDATE outbox.pull SET paused_at = NULL, paused_by = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation)
              WHERE target::text = name;

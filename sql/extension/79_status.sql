@@ -345,10 +345,10 @@ CREATE OR REPLACE FUNCTION outbox.source_status() RETURNS SETOF outbox.status
            string_agg(detail, '; ' ORDER BY NOT is_failing, detail)
       FROM outbox.pull JOIN outbox.pull_problem USING (pull_id) GROUP BY target
     UNION ALL
-    SELECT 'pull', target::text, NULL, 'failing', 'losing', 'source went back', rewound_at, NULL, NULL, true,
+    SELECT 'pull', target::text, NULL, 'failing', 'losing', 'source went back', max(found_at), NULL, NULL, true,
            format('found at %s, and destinations may have events of changes that it has lost: outbox.resume_destination(''pull'', %L) '
-                  'clears this report', date_trunc('second', rewound_at), target)
-      FROM outbox.pull WHERE rewound_at IS NOT NULL
+                  'clears this report', date_trunc('second', max(found_at)), target)
+      FROM outbox.pull JOIN outbox.source_rewind USING (pull_id) GROUP BY target
 $$;
 COMMENT ON FUNCTION outbox.source_status IS 'Internal. The part of outbox.pull_status() that concerns the SQL edition at a source.';
 

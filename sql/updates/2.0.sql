@@ -124,8 +124,11 @@ CREATE TABLE outbox.slice_release (
     released_at timestamptz
 );
 
-ALTER TABLE outbox.installation ADD source_rewinds integer NOT NULL DEFAULT 0;
-ALTER TABLE outbox.pull ADD rewound_at timestamptz;
+CREATE TABLE outbox.source_rewind (
+    found_at timestamptz PRIMARY KEY DEFAULT clock_timestamp(),
+    pull_id  integer
+);
+
 ALTER TABLE outbox.pull ADD CONSTRAINT command_takes_pg_execute_server_program
     CHECK (options ->> 'credentials_command' IS NULL OR pg_has_role('pg_execute_server_program', 'USAGE'));
 

@@ -129,8 +129,7 @@ void KeptRows::report_rewind()
     if (!has_gone_back_)
         return;
     transact_("reporting that the source went back", [&] {
-        pg::change("UPDATE outbox.pull SET rewound_at = clock_timestamp() WHERE pull_id = $1", {pull_id_});
-        pg::change("UPDATE outbox.installation SET source_rewinds = source_rewinds + 1", {});
+        pg::change("INSERT INTO outbox.source_rewind (pull_id) VALUES ($1)", {pull_id_});
         pg::call([] { relay::announce_relay_change_at_commit(); });
         pg::warn("outbox_relay: the source of a pull went back in time",
                  "Destinations may have events of changes that the source has lost. See outbox.health().");

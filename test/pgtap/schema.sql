@@ -6,7 +6,7 @@ SELECT no_plan();
 SELECT has_extension('outbox_relay');
 SELECT tables_are('outbox', ARRAY['event', 'slice', 'slice_release', 'capture_failure', 'carried_event', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
                                   'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history', 'trusted_owner',
-                                  'pull', 'pull_dead', 'pull_mark', 'pull_problem', 'declared_queue', 'restore_protection', 'restore_pause', 'exchange_claim',
+                                  'pull', 'pull_dead', 'pull_mark', 'pull_problem', 'source_rewind', 'declared_queue', 'restore_protection', 'restore_pause', 'exchange_claim',
                                   'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state',
                                   'lost_trigger', 'rewound_source', 'rule_index', 'vacated_name', 'sample', 'scheduled_event', 'undelivered', 'webhook_deferred',
                                   'webhook_overflow']

@@ -9,8 +9,7 @@ CREATE TABLE outbox.installation (
     database_oid        oid     NOT NULL,
     restored            boolean NOT NULL DEFAULT false,
     captures_replicated boolean NOT NULL DEFAULT false,
-    restore_mark        text    NOT NULL DEFAULT coalesce(current_setting('outbox_relay.restore_mark', true), '0'),
-    source_rewinds      integer NOT NULL DEFAULT 0
+    restore_mark        text    NOT NULL DEFAULT coalesce(current_setting('outbox_relay.restore_mark', true), '0')
 );
 CREATE UNIQUE INDEX installation_single ON outbox.installation ((true));
 INSERT INTO outbox.installation (database_oid) SELECT oid FROM pg_database WHERE datname = current_database();
@@ -26,8 +25,6 @@ COMMENT ON COLUMN outbox.installation.captures_replicated IS
     'Set by outbox.capture_replicated(). New capture triggers then also fire for replicated changes.';
 COMMENT ON COLUMN outbox.installation.restore_mark IS
     'The last mark of a copied server that this database has dealt with. One from before its creation counts too.';
-COMMENT ON COLUMN outbox.installation.source_rewinds IS
-    'How often the source of a pull went back in time. Each time changes the header outbox-epoch.';
 
 CREATE TABLE outbox.restore_protection (
     since timestamptz PRIMARY KEY DEFAULT clock_timestamp()

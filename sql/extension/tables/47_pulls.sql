@@ -12,13 +12,11 @@ CREATE TABLE outbox.pull (
     created_at   timestamptz NOT NULL DEFAULT now(),
     paused_at    timestamptz,
     paused_by    text,
-    pause_reason text,
-    rewound_at   timestamptz
+    pause_reason text
 );
 COMMENT ON TABLE outbox.pull IS
     'The foreign tables whose rows a worker moves into the log. Change them with outbox.adopt() and outbox.untrack().';
 COMMENT ON COLUMN outbox.pull.log_id IS 'If it differs from outbox.installation, the pull was restored or copied, and is paused.';
-COMMENT ON COLUMN outbox.pull.rewound_at IS 'When the pull found that its source had gone back in time. That is a problem until a resume.';
 
 CREATE TABLE outbox.pull_dead (
     id        uuid        PRIMARY KEY,
@@ -53,3 +51,11 @@ CREATE TABLE outbox.pull_problem (
     PRIMARY KEY (pull_id, detail)
 );
 COMMENT ON TABLE outbox.pull_problem IS 'Internal. What the SQL edition at the source has last reported of its triggers and rules.';
+
+CREATE TABLE outbox.source_rewind (
+    found_at timestamptz PRIMARY KEY DEFAULT clock_timestamp(),
+    pull_id  integer
+);
+COMMENT ON TABLE outbox.source_rewind IS
+    'Internal. Each time that the source of a pull went back in time. The header outbox-epoch has the number of rows.';
+COMMENT ON COLUMN outbox.source_rewind.pull_id IS 'Null once a resume of that pull has ended the report.';

@@ -40,7 +40,7 @@ std::string own_the_log()
 LogIdentity load_log_identity()
 {
     const std::string id = log_id();
-    const std::string rewinds = pg::query("SELECT source_rewinds FROM outbox.installation").at(0).front().value();
+    const std::string rewinds = pg::query("SELECT count(*) FROM outbox.source_rewind").at(0).front().value();
     return {.id = id,
             .epoch = id + '/' + std::to_string(log::current_timeline()) + (rewinds == "0" ? "" : '.' + rewinds)};
 }
