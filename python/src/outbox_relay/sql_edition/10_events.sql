@@ -58,7 +58,8 @@ BEGIN
 END $$;
 
 -- Logical replication and some dumps move the waiting events without the sequence. New events would then collide with them,
--- or overtake them. So a sequence that is near its start is set to the clock, and this returns its next value.
+-- or overtake them. So unless the table is new or truncated, a sequence that is near its start is set to the clock. This
+-- returns its next value.
 --
 -- Only the first of the writers that race here may set it. The error releases the lock, which would otherwise last until the
 -- commit, and could cause a deadlock.
@@ -91,7 +92,7 @@ BEGIN
     IF id % 10000 = 0 OR id < 1000000000000000 OR current_setting('outbox.staged', true) <> '' THEN
         IF id % 10000 = 0 OR id < 1000000000000000 THEN
             PERFORM outbox.warn_of_backlog();
-            id := CASE WHEN id < 1000000000000000 THEN outbox.lift_ids() ELSE id END;
+            id := CASE WHEN id < 1000000000000000 AND pg_relation_size('outbox.sql_edition_event') > 0 THEN outbox.lift_ids() ELSE id END;
         END IF;
         -- The event must follow the staged changes, so the flush gives it a later id.
         ignored := CASE WHEN outbox.last_staged() IS NOT NULL THEN length(outbox.stage('event', note => ARRAY[id::text])) END;
