@@ -94,6 +94,7 @@ def test_a_dead_letter_keeps_only_its_own_row(source, set_up, receiver):
     emit(source, 1, 4)
     failed = wait_until(lambda: [request for request in receiver.requests if request.status == 400])[0]
     wait_kept(source, [1, 2, 3, 4])
+    wait_webhook(pg, "crm", "backlog = 3")      # until the lane has recorded the failure, there is nothing to skip
     pg.execute("SELECT outbox.skip_event('webhook', 'crm', %s)", (failed.json["event_id"],))
     wait_webhook(pg, "crm", "dead = 1 AND backlog = 0")
     wait_kept(source, [2])
@@ -200,6 +201,7 @@ def test_a_dead_letter_that_is_resent_at_any_moment_keeps_its_row_and_the_pull_i
     pg = set_up(max_poll_delay="1 min")
     emit(source, 1)
     event_id = wait_until(lambda: receiver.requests)[0].json["event_id"]
+    wait_webhook(pg, "crm", "backlog = 1")
     for _ in range(25):     # for several sweeps, in each of which the row may look delivered
         pg.execute("SELECT outbox.skip_event('webhook', 'crm', %s)", (event_id,))
         wait_webhook(pg, "crm", "dead = 1")
