@@ -137,17 +137,16 @@ void KeptRows::report_rewind()
     has_gone_back_ = false;
 }
 
-// If the rows are kept but not stored, the next read finds them after `seen`.
-void KeptRows::keep(SourceTable &source, const SourceLease &lease, std::span<const SourceRow> rows,
-                    const std::function<void()> &store)
+void KeptRows::flush_commits(SourceTable &source, const SourceLease &lease)
 {
-    const std::optional<std::int64_t> last =
-        unseen_ ? std::stoll(rows.back().key.front()) : source.keep(check_lease(lease, false), rows, numbers_.seen);
+    source.flush_commits({check_lease(lease, false)});
     report_rewind();
-    if (!last)
-        return;
-    store();
-    numbers_.seen = *last;
+}
+
+void KeptRows::keep(SourceTable &source, const SourceLease &lease, std::span<const SourceRow> rows)
+{
+    numbers_.seen = unseen_ ? std::stoll(rows.back().key.front())
+                            : source.keep(check_lease(lease, false), rows, numbers_.seen).value_or(numbers_.seen);
 }
 
 // The events are committed, so they all have lower IDs and transaction IDs than the mark.

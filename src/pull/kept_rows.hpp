@@ -33,10 +33,10 @@ class KeptRows {
 
     // The next rows to store: those that another puller has kept, or else the pending ones.
     SourceTable::Batch read(SourceTable &source);
-    // Keeps those rows at the source, and then calls `store`. If another puller has kept rows meanwhile, it does
-    // neither.
-    void keep(SourceTable &source, const SourceLease &lease, std::span<const SourceRow> rows,
-              const std::function<void()> &store);
+    // Before those rows are stored: see SourceTable. It also checks the lease, and whether the source went back.
+    void flush_commits(SourceTable &source, const SourceLease &lease);
+    // For those rows, once they are stored. Pending ones stay pending if another puller has kept rows meanwhile.
+    void keep(SourceTable &source, const SourceLease &lease, std::span<const SourceRow> rows);
 
     // Deletes some of the rows that are no longer needed. Returns whether there are more.
     bool release(SourceTable &source, const SourceLease &lease);

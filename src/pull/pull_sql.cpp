@@ -95,8 +95,7 @@ std::string try_source(Plan &plan, const capture::Adoption &adoption)
         source.settle({});
         refuse_omitted_columns(source, plan, adoption);
         plan.keep_for = choose_keep_for(source, plan, adoption.keep_for);
-        if (!plan.keeps_rows())
-            source.flush_commits();
+        source.flush_commits();
         for (const Advice &advice : source.advise())
             pg::warn(relay::in_database(advice.message), relay::in_database(advice.hint));
         return relay::in_database("\"key\":" + json_array(source.shape().key) +

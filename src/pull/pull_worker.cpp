@@ -2,8 +2,8 @@
 // so the keeper supervises it like a lane. It talks to the source through libpq, and holds no transaction meanwhile.
 //
 // A row becomes an event only when it is durable at the source, and is marked there only after its event is durable
-// here. If that mark is lost, the row is read again, and its event_id makes it a duplicate. The SQL edition instead
-// keeps each row until it is delivered (kept_rows.hpp).
+// here. If that mark is lost, the row is read again, and its event_id makes it a duplicate. The SQL edition also
+// keeps a marked row until it is delivered (kept_rows.hpp).
 #include "base/backoff.hpp"
 #include "log/read/standby_gate.hpp"
 #include "pg/settings.hpp"
@@ -400,17 +400,16 @@ void PullWorker::move(const std::vector<SourceRow> &rows)
     };
     if (std::ranges::any_of(rows, was_marked))
         throw_still_pending();
-    const auto store_durably = [&] {
-        store(rows);
-        await_standby();
-    };
-    if (plan_.keeps_rows()) {
-        kept_.keep(*source_, *lease_, rows, store_durably);
-    } else {
+    if (plan_.keeps_rows())
+        kept_.flush_commits(*source_, *lease_);
+    else
         source_->flush_commits();
-        store_durably();
+    store(rows);
+    await_standby();
+    if (plan_.keeps_rows())
+        kept_.keep(*source_, *lease_, rows);
+    else
         marked_by_ = source_->settle(rows);
-    }
     marked_keys_.clear();
     for (const SourceRow &row : rows)
         marked_keys_.insert(row.key);

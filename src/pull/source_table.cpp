@@ -440,13 +440,14 @@ std::string SourceTable::settle(std::span<const SourceRow> rows)
 // A commit waits for all earlier WAL only if its transaction has written some. A message is the one write that needs no
 // privilege, and because it is rolled back, no logical consumer gets it. A commit that waits for a missing standby
 // outlives its connection, so the lock keeps later attempts from piling up.
-void SourceTable::flush_commits()
+void SourceTable::flush_commits(std::vector<SourceSession::Statement> first)
 {
-    session_.run({{"SELECT pg_advisory_xact_lock(1868722041, $1::oid::int)", {shape_.oid}},
-                  {"SAVEPOINT flush"},
-                  {"SELECT pg_logical_emit_message(true, 'outbox_relay', ''::text)"},
-                  {"ROLLBACK TO flush"},
-                  {commit_synchronously}});
+    first.insert(first.end(), {{"SELECT pg_advisory_xact_lock(1868722041, $1::oid::int)", {shape_.oid}},
+                               {"SAVEPOINT flush"},
+                               {"SELECT pg_logical_emit_message(true, 'outbox_relay', ''::text)"},
+                               {"ROLLBACK TO flush"},
+                               {commit_synchronously}});
+    session_.run(std::move(first));
 }
 
 std::optional<std::int64_t> SourceTable::keep(SourceSession::Statement check, std::span<const SourceRow> rows,

@@ -62,8 +62,9 @@ class SourceTable {
     std::string settle(std::span<const SourceRow> rows);
     // Waits until the rows that were read are durable. A writer without synchronous_commit shows its rows earlier, and
     // a crash would then take back a change whose event was delivered.
-    void flush_commits();
-    // Instead of both, for the SQL edition: see outbox.keep_events() there. `check` runs first in that transaction.
+    void flush_commits(std::vector<SourceSession::Statement> first = {});
+    // Instead of settle(), for the SQL edition: see outbox.keep_events() there. `check` runs first. The commit is
+    // synchronous, because a source that lost it in a crash would seem to have gone back in time.
     std::optional<std::int64_t> keep(SourceSession::Statement check, std::span<const SourceRow> rows,
                                      std::int64_t seen);
 

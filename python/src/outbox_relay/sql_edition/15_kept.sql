@@ -34,7 +34,7 @@ EXECUTE (SELECT coalesce(string_agg(format('ALTER TABLE %s ALTER %I SET STATISTI
             AND attname IN ('entity_id', 'ordering_key', 'workspace_id', 'project_id', 'initiator_id', 'headers')
             AND attstattarget IS DISTINCT FROM 0);
 
--- Moves the events that a puller has read, and returns the highest pull_order that they got. "seen" is the highest that the
+-- Moves the events that a puller has stored, and returns the highest pull_order that they got. "seen" is the highest that the
 -- puller knows. If another puller has added later ones, nothing moves and the result is null: the caller must read those first.
 --
 -- The numbers start at the clock's microseconds. A counter would repeat them after a failover or a restore of this database,
