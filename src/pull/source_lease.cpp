@@ -95,6 +95,8 @@ void SourceLease::attend_unless_claiming()
 
 bool SourceLease::hold()
 {
+    if (is_claimed_ && Clock::now() >= list_at_)
+        list_destinations();
     is_held_ ? renew() : try_to_hold();
     return is_held_;
 }
@@ -111,8 +113,8 @@ void SourceLease::renew()
 
 void SourceLease::try_to_hold()
 {
-    renew_at_ = Clock::now() + (is_claimed_ ? beat_interval : interval);
     is_held_ = is_claimed_ ? claim() : has_stayed_free() && lock();
+    renew_at_ = Clock::now() + (is_claimed_ ? beat_interval : interval); // a slow renewal must leave time for the rows
 }
 
 void SourceLease::release()
@@ -127,30 +129,37 @@ try {
     // The lease expires instead.
 }
 
-bool SourceLease::claim()
+void SourceLease::list_destinations()
 {
     static pg::Query<std::string, pg::Value> select(select_server_and_destinations);
-    std::string server;
-    std::string destinations;
     relay::in_transaction("listing the destinations", [&] {
         relay::require_extension(identity_);
-        const auto [id, addresses] = select({default_broker()}).at(0);
-        server = id;
-        destinations = pg::utf8(addresses.value_or(""));
+        const auto [server, addresses] = select({default_broker()}).at(0);
+        server_ = server;
+        if (std::string listed = pg::utf8(addresses.value_or("")); listed != destinations_) {
+            destinations_ = std::move(listed);
+            are_destinations_sent_ = false;
+            renew_at_ = {};
+        }
     });
+    list_at_ = Clock::now() + beat_interval;
     // A destination that is added later gets none of the pulled events, and the source would then delete them.
-    if (destinations.empty())
+    if (destinations_.empty())
         throw SourceError("no relay or webhook would get the pulled events",
                           "Create your destinations. For RabbitMQ, set outbox_relay.amqp_url.");
+}
+
+bool SourceLease::claim()
+{
     claimed_at_ = Clock::now();
     const auto ask = [&](const std::string &given) {
-        return session_.select(select_claim, {server, generation(), given}).at(0);
+        return session_.select(select_claim, {server_, generation(), given}).at(0);
     };
-    SourceSession::Row row = ask(std::exchange(sent_destinations_, destinations) == destinations ? "" : destinations);
+    SourceSession::Row row = ask(std::exchange(are_destinations_sent_, true) ? "" : destinations_);
     if (row.front() == "free")
-        row = ask(destinations);
+        row = ask(destinations_);
     if (row.front() == "refused")
-        throw refusal(server, row.at(2), std::stoi(row.at(3).value()));
+        throw refusal(server_, row.at(2), std::stoi(row.at(3).value()));
     if (row.front() != "granted")
         return false;
     generation_ = std::stoull(row.at(1).value());

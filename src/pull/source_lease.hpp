@@ -23,7 +23,7 @@ class SourceLease {
     SourceLease(const relay::LaneIdentity &identity, const Plan &plan, const TableShape &shape,
                 SourceSession::Attend attend);
 
-    // Takes or renews the lease. False: another puller has it.
+    // Takes or renews the lease, and passes on a change of the destinations. False: another puller has it.
     bool hold();
     // Renews the lease if this puller has it, and the time has come. Call it at least once in each interval.
     void renew();
@@ -38,6 +38,7 @@ class SourceLease {
 
     void attend_unless_claiming();
     void try_to_hold();
+    void list_destinations();
     bool claim();
     bool lock();
     bool has_stayed_free();
@@ -53,7 +54,10 @@ class SourceLease {
     bool is_held_ = false;
     Clock::time_point renew_at_{};
     std::uint64_t generation_ = 0;
-    std::string sent_destinations_; // that the source has seen
+    std::string server_; // the ID of this one
+    std::string destinations_;
+    bool are_destinations_sent_ = false;
+    Clock::time_point list_at_{};
 };
 
 } // namespace outbox::pull

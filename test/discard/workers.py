@@ -178,7 +178,8 @@ def test_a_pull_reads_keeps_and_releases_rows(brokerless, make_server):
     source.execute("""SELECT outbox.emit('kept', '1');
                       SELECT outbox.keep_events(ARRAY[xmin], ARRAY[id], 0) FROM outbox.sql_edition_event""")
     source.execute("SELECT outbox.emit('pending', '2')")
-    brokerless.execute(sql_edition.DESTINATION)
+    brokerless.execute(f"{sql_edition.DESTINATION}, outbox.emit('first', '0')")
+    wait_until(lambda: brokerless.pids("outbox_relay lane"))        # the keeper would take many minutes to start it later
     with source.connect(autocommit=False) as other_puller:
         other_puller.execute("SELECT pg_advisory_xact_lock(1868722040, 'outbox.sql_edition_event'::regclass::int)")
         sql_edition.pull(brokerless, source)
@@ -186,4 +187,5 @@ def test_a_pull_reads_keeps_and_releases_rows(brokerless, make_server):
         brokerless.set(debug_discard_caches=1, autovacuum="off")
     wait_until(lambda: rows() == 0, 800, "the pull has released both rows")
     with brokerless.connect(options="-c debug_discard_caches=0") as session:
-        assert session.execute("SELECT event_type FROM outbox.event ORDER BY id").fetchall() == [("kept",), ("pending",)]
+        assert session.execute("SELECT event_type FROM outbox.event ORDER BY id").fetchall() == [
+            ("first",), ("kept",), ("pending",)]
