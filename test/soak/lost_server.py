@@ -59,13 +59,14 @@ def test_every_event_arrives_in_order_although_the_second_server_is_lost(make_se
 
     def work_and_lose(server):
         """The receiver goes down before the server is lost, so the server always has undelivered events."""
+        wait_pull(server, "pulled > 0")
         for status in 200, 503:
             receiver.answer = lambda request, status=status: status
             time.sleep(chance.uniform(0.5, 3 if losses > 1 else 1))
         at_risk.append(source.value("SELECT count(*) FROM outbox.sql_edition_kept"))
         server.crash()
         server.remove()
-        if losses == 1:
+        if losses == 1 or len(at_risk) > 2:     # the long run waits for two leases to expire
             sql_edition.expire_lease(source)
         receiver.answer = lambda request: 200
 
