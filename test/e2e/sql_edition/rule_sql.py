@@ -307,6 +307,7 @@ def test_concurrent_writers_leave_no_stale_event_and_do_not_deadlock(pg, ann, tr
     seed = seeds.chosen()
     for rules in "without rules", "with rules":
         for isolation in "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE":
+            seed += 8       # the same statements again would change few rows
             with ThreadPoolExecutor(8) as pool:
                 outcomes = sum(pool.map(lambda n: change_issues(pg, isolation, seed + n, transactions), range(8)), Counter())
             assert pg.value(tracker.STALE_ISSUES) == 0 and pg.value("SELECT count(*) FROM outbox.sql_edition_stage") == 0
