@@ -309,20 +309,20 @@ class Postgres:
             rescue.join()
         return is_asleep and processes.state(pid) == "T"
 
-    def freeze(self, pid):
-        """kill -STOP of a background process while it sleeps outside a transaction. At any other moment it may hold a
+    def try_freeze(self, pid):
+        """kill -STOP of a background process if it sleeps outside a transaction. At any other moment it may hold a
         lock, for which the test would wait forever."""
-        def stopped_while_asleep():
-            if not self._is_asleep(pid):
-                return False
-            os.kill(pid, signal.SIGSTOP)
-            wait_until(lambda: processes.state(pid) == "T", interval=0.001)
-            if self._has_stopped_asleep(pid):
-                return True
-            os.kill(pid, signal.SIGCONT)
+        if not self._is_asleep(pid):
             return False
+        processes.send_signal(pid, signal.SIGSTOP)
+        wait_until(lambda: processes.state(pid) in "TX", interval=0.001)
+        if self._has_stopped_asleep(pid):
+            return True
+        processes.send_signal(pid, signal.SIGCONT)
+        return False
 
-        wait_until(stopped_while_asleep, what=f"process {pid} sleeps", interval=0.01)
+    def freeze(self, pid):
+        wait_until(lambda: self.try_freeze(pid), what=f"process {pid} sleeps", interval=0.01)
 
     def frozen(self, pid):
         return processes.frozen(pid, stop=self.freeze)

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from harness import handlers, jobs
+from harness import handlers, jobs, processes
 from harness.consumer import read_queue
 from harness.proxy import Proxy
 from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
@@ -267,11 +267,17 @@ def test_lanes_of_a_recreated_extension_inherit_nothing(stage):
 
 @ONE_SLOT
 def test_a_keeper_gets_the_spare_slot_if_no_lane_yields(stage):
+    def freeze_lane():
+        """An idle lane soon yields its slot, and only another event brings it back."""
+        stats = stage.stats()
+        if not (lane := stats.get("pid")):
+            stage.write(1)
+        return lane and stats["confirmed"] and pg.try_freeze(lane) and lane
+
     pg = stage.pg
     pg.set(outbox_relay__claim_timeout="2s")
     stage.write(1)
-    lane = wait_until(lambda: stage.stats()["confirmed"] and stage.stats()["pid"])
-    with pg.frozen(lane):
+    with processes.frozen(wait_until(freeze_lane)):
         pg.set()
         wait_until(lambda: "has been stalled since" in pg.log_text())
 
