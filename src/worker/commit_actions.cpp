@@ -6,6 +6,7 @@ extern "C" {
 #include "access/xact.h"
 #include "catalog/pg_extension.h"
 #include "storage/lock.h"
+#include "utils/resowner.h"
 }
 
 namespace outbox::relay {
@@ -20,6 +21,7 @@ struct Wishes {
     Oid held;
 };
 Wishes wishes;
+Wishes granted; // by the transaction that is committing, until it has woken the workers
 
 // Another session may commit a prepared transaction, even after a restart. Only its locks survive that, so one of them
 // says that it has changed the relays. No extension has this OID.
@@ -45,15 +47,27 @@ void grant(bool committed)
     if (committed && wishes.keeper_wanted)
         request_keeper(MyDatabaseId);
     if (committed && wishes.relays_changed)
-        announce_relay_change();
-    if (committed && wishes.wakes_webhooks_and_jobs)
+        count_relay_change(); // whoever waits for a lock of this transaction must find it counted
+    if ((committed && wishes.databases_changed) || OidIsValid(wishes.held))
+        request_database_scan();
+    granted = committed ? wishes : Wishes{};
+    wishes = {};
+}
+
+// Other processes learn of a transaction's changes to the catalog only after its commit callbacks. A worker that was
+// woken by then could see the request for a retry, but still call the function that the same transaction has repaired.
+void on_release(ResourceReleasePhase phase, bool, bool, void *)
+{
+    if (phase != RESOURCE_RELEASE_AFTER_LOCKS)
+        return;
+    const Wishes due = std::exchange(granted, {});
+    if (due.relays_changed)
+        wake_for_relay_change(MyDatabaseId);
+    else if (due.wakes_webhooks_and_jobs)
         for_each_worker(MyDatabaseId, [](WorkerSlot &entry, int) {
             if (entry.key.kind == WorkerKind::jobs || std::strcmp(entry.name, webhook_relay) == 0)
                 request_worker(entry);
         });
-    if ((committed && wishes.databases_changed) || OidIsValid(wishes.held))
-        request_database_scan();
-    wishes = {};
 }
 
 void on_transaction_end(XactEvent event, void *)
@@ -75,8 +89,10 @@ void on_transaction_end(XactEvent event, void *)
 Wishes &wish()
 {
     static bool registered = false;
-    if (!registered)
+    if (!registered) {
         RegisterXactCallback(on_transaction_end, nullptr);
+        RegisterResourceReleaseCallback(on_release, nullptr);
+    }
     registered = true;
     return wishes;
 }

@@ -270,7 +270,17 @@ bool take_database_scan_request()
 
 void announce_relay_change(Oid database)
 {
+    count_relay_change();
+    wake_for_relay_change(database);
+}
+
+void count_relay_change()
+{
     registry->relay_changes.fetch_add(1);
+}
+
+void wake_for_relay_change(Oid database)
+{
     for_each_worker(database, [](WorkerSlot &entry, int) {
         request_worker(entry);
         wake_all_clients(entry);

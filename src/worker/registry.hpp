@@ -205,6 +205,9 @@ bool take_database_scan_request();
 
 // After a commit that changed relays of this database: its workers read them again. InvalidOid: of all databases.
 void announce_relay_change(Oid database = MyDatabaseId);
+// Its two steps.
+void count_relay_change();
+void wake_for_relay_change(Oid database);
 std::uint32_t relay_changes();
 
 // Asks for the keeper of this database, and wakes the launcher. A keeper on its way out comes back.
