@@ -53,6 +53,9 @@ BEGIN
         WHEN 'pull' THEN
             UPDATE outbox.source_rewind SET pull_id = NULL
              WHERE pull_id IN (SELECT pull_id FROM outbox.pull WHERE target::text = name) AND outbox.resting_state(kind, name) IS NULL;
+            UPDATE outbox.pull_source SET gap_found_at = NULL
+             WHERE pull_id IN (SELECT pull_id FROM outbox.pull WHERE target::text = name) AND outbox.resting_state(kind, name) IS NULL
+               AND gap_found_at IS NOT NULL;
             PERFORM outbox.begin_resume(kind, name);
             UPDATE outbox.pull SET paused_at = NULL, paused_by = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation)
              WHERE target::text = name;

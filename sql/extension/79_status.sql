@@ -301,33 +301,6 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
 $$;
 COMMENT ON FUNCTION outbox.webhook_status IS 'Internal. The part of outbox.destination_status() that concerns webhooks.';
 
--- A lane has yet to read the transactions that its snapshot does not see, and the IDs that follow in its open window. Like the
--- retention of the log, this takes no notice of filters. Dead letters do not count, because each keeps only its own row.
-CREATE OR REPLACE FUNCTION outbox.delivered_mark(pull_id integer, only_critical boolean) RETURNS bigint
-    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
-    WITH lanes AS MATERIALIZED (
-        SELECT least((SELECT min(lower(o)) FROM unnest(p.outstanding) AS o), p.last_id + 1) AS id,
-               least((SELECT xid FROM outbox.event WHERE xid >= pg_snapshot_xmax(s.read) ORDER BY xid LIMIT 1),
-                     (SELECT min(x) FROM pg_snapshot_xip(s.read) AS x WHERE EXISTS (SELECT FROM outbox.event WHERE xid = x))) AS xid
-          FROM outbox.relay AS r CROSS JOIN generate_series(0, r.lanes - 1) AS l (lane)
-          LEFT JOIN LATERAL (SELECT * FROM outbox.progress
-                              WHERE relay_id = r.relay_id AND lane = l.lane ORDER BY seq DESC LIMIT 1) AS p ON true
-         CROSS JOIN LATERAL (SELECT coalesce(p.upper, p.done, '1:1:') AS read) AS s
-         WHERE NOT (r.unused AND outbox.is_dormant(r.relay_id))
-    ), webhooks AS MATERIALIZED (
-        SELECT webhook_id FROM outbox.webhook WHERE NOT only_critical OR outbox.is_critical(options)
-    ), pending AS MATERIALIZED (
-        SELECT least((SELECT min(id) FROM lanes), (SELECT min(id) FROM outbox.parked WHERE state = 'parked'),
-                     (SELECT min(coalesce(event_number, id)) FROM outbox.webhook_delivery WHERE NOT dead AND webhook_id IN (TABLE webhooks) IS TRUE),
-                     (SELECT min(lowest_id) FROM outbox.webhook_deferred WHERE webhook_id IN (TABLE webhooks) IS TRUE)) AS id,
-               (SELECT min(xid) FROM lanes) AS xid
-    )
-    SELECT coalesce(max(pull_order), 0) FROM outbox.pull_mark AS m, pending
-     WHERE m.pull_id = $1 AND (last_id <= id) IS NOT FALSE AND (next_xid <= xid) IS NOT FALSE
-$$;
-COMMENT ON FUNCTION outbox.delivered_mark IS
-    'Internal. The pull_order up to which no relay or webhook has a pending event of the pull. 0 if there is none.';
-
 -- Pages from three quarters of keep_for on, even for a paused destination, and until the events are delivered.
 CREATE OR REPLACE FUNCTION outbox.source_status() RETURNS SETOF outbox.status
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -349,6 +322,11 @@ CREATE OR REPLACE FUNCTION outbox.source_status() RETURNS SETOF outbox.status
            format('found at %s, and destinations may have events of changes that it has lost: outbox.resume_destination(''pull'', %L) '
                   'clears this report', date_trunc('second', max(found_at)), target)
       FROM outbox.pull JOIN outbox.source_rewind USING (pull_id) GROUP BY target
+    UNION ALL
+    SELECT 'pull', target::text, NULL, 'failing', 'losing', 'handlers missed events', gap_found_at, NULL, NULL, true,
+           format('found at %s, because another server has run them: outbox.resume_destination(''pull'', %L) clears this report',
+                  date_trunc('second', gap_found_at), target)
+      FROM outbox.pull JOIN outbox.pull_source USING (pull_id) WHERE gap_found_at IS NOT NULL
 $$;
 COMMENT ON FUNCTION outbox.source_status IS 'Internal. The part of outbox.pull_status() that concerns the SQL edition at a source.';
 
@@ -366,6 +344,13 @@ CREATE OR REPLACE FUNCTION outbox.pull_status(max_delay interval) RETURNS SETOF 
            ('working', 'pull failures', s.dead > 0, false, format('%s invalid rows: see outbox.dead_letters', s.dead))
            ) AS p (condition, problem, present, failing, detail)
      WHERE p.present AND NOT pg_is_in_recovery()
+    UNION ALL
+    -- After a crash, the lease takes some seconds.
+    SELECT 'pull', name, NULL, CASE WHEN age > max_delay THEN 'failing' ELSE 'degraded' END, 'stalled', 'awaiting source', NULL, NULL, NULL,
+           true, 'nothing is delivered until the pull has the lease, because another server may have sent newer events'
+      FROM outbox.awaited_sources JOIN outbox.destination_state AS d USING (name),
+           LATERAL (SELECT clock_timestamp() - pg_postmaster_start_time()) AS a (age)
+     WHERE d.kind = 'pull' AND NOT restored AND age > least(max_delay, '10 seconds') AND NOT pg_is_in_recovery()
     UNION ALL
     SELECT * FROM outbox.source_status() WHERE NOT pg_is_in_recovery()
 $$;

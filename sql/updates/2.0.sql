@@ -129,6 +129,28 @@ CREATE TABLE outbox.source_rewind (
     pull_id  integer
 );
 
+CREATE TABLE outbox.pull_source (
+    pull_id         integer PRIMARY KEY REFERENCES outbox.pull ON DELETE CASCADE,
+    source          text    NOT NULL,
+    checkpoint      bigint  NOT NULL DEFAULT 0,
+    is_settled      boolean NOT NULL DEFAULT false,
+    confirmed_start timestamptz,
+    confirmed_log   uuid,
+    gap_found_at    timestamptz
+);
+
+CREATE TABLE outbox.inherited_position (
+    source         text   NOT NULL,
+    destination_id bigint NOT NULL,
+    floor          bigint,
+    through        bigint,
+    event_id       uuid,
+    state          text
+);
+CREATE INDEX inherited_position_default ON outbox.inherited_position (source) WHERE through IS NOT NULL;
+CREATE INDEX inherited_position_event ON outbox.inherited_position (event_id, destination_id);
+ALTER TABLE outbox.inherited_position REPLICA IDENTITY FULL;
+
 ALTER TABLE outbox.pull ADD CONSTRAINT command_takes_pg_execute_server_program
     CHECK (options ->> 'credentials_command' IS NULL OR pg_has_role('pg_execute_server_program', 'USAGE'));
 

@@ -5,7 +5,7 @@
 #include "log/read/window.hpp"
 #include "pg/settings.hpp"
 #include "relay/lane/lane_config.hpp"
-#include "relay/message/audience.hpp"
+#include "relay/store/inheritance.hpp"
 #include "relay/store/parked_table.hpp"
 #include "worker/commit_wakeup.hpp"
 
@@ -368,7 +368,7 @@ void BatchReader::filter_out(const log::EventView &head)
 
 void BatchReader::take(const log::EventView &event)
 {
-    if (!relay::is_for_relay(event, relay_.relay_id))
+    if (!relay::is_owed_to_relay(event, relay_.relay_id))
         return filter_out(event);
     if (!add(event, {.id = event.id}, false))
         left_over_ = event.id;

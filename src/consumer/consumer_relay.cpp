@@ -5,6 +5,7 @@
 #include "pg/nested_settings.hpp"
 #include "pg/subtransaction.hpp"
 #include "pg/typed_query.hpp"
+#include "relay/store/inheritance.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
 
@@ -72,20 +73,24 @@ void write_as_owner(const std::function<void()> &body)
 
 std::optional<RelayState> load_state(const std::string &name)
 {
-    static pg::Query<int, std::string, int, pg::Value, bool, std::string, pg::Value, bool> select(R"sql(
+    static pg::Query<int, std::string, int, pg::Value, bool, std::string, pg::Value, bool, std::string, std::string>
+        select(std::string(R"sql(
         SELECT relay_id, options, lanes::integer, lanes_change,
                (SELECT s.paused OR s.restored FROM outbox.destination_state AS s
                  WHERE s.kind = 'relay' AND s.id = r.relay_id) IS NOT FALSE,
                pg_current_snapshot(), pg_current_xact_id_if_assigned(),
-               EXISTS (SELECT FROM outbox.parked AS p WHERE p.relay_id = r.relay_id)
-          FROM outbox.relay AS r WHERE name = $1 AND options ? 'consumer')sql");
+               EXISTS (SELECT FROM outbox.parked AS p WHERE p.relay_id = r.relay_id),)sql") +
+               relay::select_inheritance + " FROM outbox.relay AS r WHERE name = $1 AND options ? 'consumer'");
     const auto rows = select({name});
     if (rows.empty())
         return std::nullopt;
-    const auto &[relay_id, options, lanes, lanes_change, is_paused, snapshot, own_xid, has_parked_rows] = rows.front();
-    RelayState state{{relay_id, name, parsed_options(name, options), lanes, std::nullopt, is_paused},
-                     log::Snapshot::parse(snapshot),
-                     has_parked_rows};
+    const auto &[relay_id, options, lanes, lanes_change, is_paused, snapshot, own_xid, has_parked_rows, awaited_pull,
+                 inheritance] = rows.front();
+    relay::refresh_inheritance(inheritance);
+    RelayState state{
+        {relay_id, name, parsed_options(name, options), lanes, std::nullopt, is_paused, !awaited_pull.empty()},
+        log::Snapshot::parse(snapshot),
+        has_parked_rows};
     state.relay.extension = pg::call([] { return pg::extension_oid(); });
     if (lanes_change)
         state.relay.lanes_change = log::Snapshot::parse(*lanes_change);

@@ -17,6 +17,7 @@ struct ConsumerRelay {
     int lanes = 1;
     std::optional<log::Snapshot> lanes_change; // relay/store/lanes_change.hpp
     bool is_paused = false;                    // also after a restore
+    bool awaits_pull = false;                  // pull/positions.hpp
     Oid extension = InvalidOid;                // a new installation uses the same relay IDs
 
     // The keeper has to begin a change of the number of lanes, and needs them all to be free.

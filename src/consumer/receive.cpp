@@ -104,7 +104,7 @@ void Receiver::open(const std::string &name)
     relay_changes_ = relay::relay_changes();
     const bool was_paused = relay_.is_paused;
     relay_ = open_relay(name);
-    lanes_.resize(relay_.is_paused ? 0 : relay_.lanes);
+    lanes_.resize(relay_.is_paused || relay_.awaits_pull ? 0 : relay_.lanes);
     for (Lane &lane : lanes_)
         lane.start_over(true);
     if (!relay_.is_paused || was_paused)

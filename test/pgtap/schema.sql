@@ -6,14 +6,15 @@ SELECT no_plan();
 SELECT has_extension('outbox_relay');
 SELECT tables_are('outbox', ARRAY['event', 'slice', 'slice_release', 'capture_failure', 'carried_event', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
                                   'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history', 'trusted_owner',
-                                  'pull', 'pull_dead', 'pull_mark', 'pull_problem', 'source_rewind', 'declared_queue', 'restore_protection', 'restore_pause', 'exchange_claim',
+                                  'pull', 'pull_dead', 'pull_mark', 'pull_problem', 'pull_source', 'inherited_position', 'source_rewind',
+                                  'declared_queue', 'restore_protection', 'restore_pause', 'exchange_claim',
                                   'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state',
                                   'lost_trigger', 'rewound_source', 'rule_index', 'vacated_name', 'sample', 'scheduled_event', 'undelivered', 'webhook_deferred',
                                   'webhook_overflow']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs',
                                  'destinations', 'destination_counters', 'destination_state', 'dead_letters', 'retries', 'scheduled',
-                                 'paused_by_restore', 'default_exchange_users', 'overflow', 'overflow_held']);
+                                 'paused_by_restore', 'awaited_sources', 'default_exchange_users', 'overflow', 'overflow_held']);
 -- An internal function need not be listed.
 SELECT functions_are('outbox', ARRAY(SELECT proname FROM pg_proc WHERE obj_description(oid, 'pg_proc') LIKE 'Internal.%') || ARRAY[
     'adopt', 'adopted_row', 'alter_relay', 'alter_rule', 'archive_to',

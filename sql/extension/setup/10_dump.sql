@@ -15,7 +15,7 @@ BEGIN
                               outbox.webhook_delivery, outbox.schema_history, outbox.pull, outbox.pull_dead,
                               outbox.webhook_deferred, outbox.lost_trigger, outbox.scheduled_event,
                               outbox.vacated_name, outbox.restore_protection, outbox.declared_queue,
-                              outbox.trusted_owner, outbox.capture_failure, outbox.emitted}'::regclass[] LOOP
+                              outbox.trusted_owner, outbox.capture_failure, outbox.emitted, outbox.pull_source}'::regclass[] LOOP
         PERFORM pg_catalog.pg_extension_config_dump(target, '');
     END LOOP;
     PERFORM pg_catalog.pg_extension_config_dump('outbox.carried_event', 'WHERE true UNION ALL SELECT * FROM outbox.events_to_carry()');

@@ -44,6 +44,36 @@ COMMENT ON TABLE outbox.pull_mark IS
     'Internal. The log has an event for each row that the source keeps up to pull_order, with an id below last_id and an xid '
     'below next_xid. A dump omits this table with the log, so a restored pull reads all kept rows again.';
 
+CREATE TABLE outbox.pull_source (
+    pull_id         integer PRIMARY KEY REFERENCES outbox.pull ON DELETE CASCADE,
+    source          text    NOT NULL,
+    checkpoint      bigint  NOT NULL DEFAULT 0,
+    is_settled      boolean NOT NULL DEFAULT false,
+    confirmed_start timestamptz,
+    confirmed_log   uuid,
+    gap_found_at    timestamptz
+);
+COMMENT ON TABLE outbox.pull_source IS 'Internal. What a pull with kept events last knew of its source.';
+COMMENT ON COLUMN outbox.pull_source.checkpoint IS 'If that of the source is higher, another server has delivered events since.';
+COMMENT ON COLUMN outbox.pull_source.is_settled IS 'No pulled event is pending at any destination.';
+COMMENT ON COLUMN outbox.pull_source.confirmed_start IS
+    'With confirmed_log, the run of this server that has got the lease. Null since the source has denied it.';
+
+CREATE TABLE outbox.inherited_position (
+    source         text   NOT NULL,
+    destination_id bigint NOT NULL,
+    floor          bigint,
+    through        bigint,
+    event_id       uuid,
+    state          text
+);
+CREATE INDEX inherited_position_default ON outbox.inherited_position (source) WHERE through IS NOT NULL;
+CREATE INDEX inherited_position_event ON outbox.inherited_position (event_id, destination_id);
+ALTER TABLE outbox.inherited_position REPLICA IDENTITY FULL;
+COMMENT ON TABLE outbox.inherited_position IS
+    'Internal. What each destination had got from another second server: a floor, or an event that it is still owed. The '
+    'destination 0 stands for all others. Its "through" is the last event that these rows can concern.';
+
 CREATE TABLE outbox.pull_problem (
     pull_id    integer REFERENCES outbox.pull ON DELETE CASCADE,
     detail     text,

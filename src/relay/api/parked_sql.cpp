@@ -111,32 +111,6 @@ std::int64_t discard(const std::string &relay, const Id &id, const pg::Value &re
     return count;
 }
 
-// A row of its own tells the lanes not to send it. It is as the lane would have parked it. Returns false if the
-// event is already settled.
-bool skip_in_log(const std::string &relay_id, std::int64_t id, const std::string &error)
-{
-    const RelayOptions options = parse_options(load_options(std::stoi(relay_id)));
-    pg::Value key_hash;
-    std::string routing_key;
-    if (!read_from_log({id}, [&](const log::EventView &event) {
-            if (const OrderingKey key = ordering_key_of(event))
-                key_hash = std::to_string(static_cast<std::int64_t>(*key));
-            routing_key = options.routing_key.expand(event);
-        }))
-        return false; // retention has just removed it
-
-    const std::string event = copied_columns();
-    const auto added = pg::query(
-        "INSERT INTO outbox.parked (" + event +
-            ", relay_id, key_hash, routing_key, state, reason, since, last_error)"
-            " SELECT " +
-            event +
-            ", $1::integer, $3::bigint, $4, 'dead', 'skipped', clock_timestamp(), $5"
-            "   FROM outbox.event AS e WHERE id = $2::bigint AND " OUTBOX_UNSETTLED("$1::integer") " RETURNING 1",
-        {relay_id, std::to_string(id), key_hash, in_database(routing_key), error});
-    return !added.empty();
-}
-
 bool skip(const std::string &relay, std::int64_t id, const std::string &reason)
 {
     const std::string relay_id = begin_decision(relay);
@@ -148,7 +122,7 @@ bool skip(const std::string &relay, std::int64_t id, const std::string &reason)
                                 " WHERE relay_id = $1::integer AND id = $2::bigint",
                                 {relay_id, std::to_string(id)});
     if (rows.empty()) {
-        if (!skip_in_log(relay_id, id, error))
+        if (give_up_in_log(std::stoi(relay_id), {{id}}, Reason::skipped, error) == 0)
             return false;
     } else if (*rows.front().front() == "t") {
         return false; // it is already dead

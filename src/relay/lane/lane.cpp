@@ -109,6 +109,11 @@ SessionEnd Lane::connect_and_relay()
 
 SessionEnd Lane::run_session()
 {
+    if (const std::string &pull = context_.config.awaited_pull; !pull.empty()) {
+        context_.display.enter(stats::LaneState::holding, "waiting until the pull " + pull + " has its lease");
+        rest(longest_backoff, Clock::now() + longest_backoff);
+        return SessionEnd::reconfigured;
+    }
     if (context_.config.destination)
         return connect_and_relay();
     forget_target(context_);

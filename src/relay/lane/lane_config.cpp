@@ -4,6 +4,8 @@
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
 #include "pg/settings.hpp"
+#include "pg/typed_query.hpp"
+#include "relay/store/inheritance.hpp"
 #include "relay/broker/server_changes.hpp"
 #include "relay/lane/shared_target.hpp"
 #include "relay/store/installation.hpp"
@@ -16,6 +18,19 @@
 namespace outbox::relay {
 
 namespace settings = pg::settings;
+
+namespace {
+
+// Returns the pull that is awaited, if any.
+std::string load_inheritance()
+{
+    static pg::Query<std::string, std::string> select(std::string("SELECT") + select_inheritance);
+    const auto [awaited_pull, version] = select().at(0);
+    refresh_inheritance(version);
+    return pg::utf8(awaited_pull);
+}
+
+} // namespace
 
 ParkingRules parking_rules(const RelayOptions &options)
 {
@@ -63,6 +78,7 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
             throw Dismissed("relay \"" + identity.relay_name + "\" is unused");
         if (relay->wanted_lanes != relay->lanes && !relay->lanes_change)
             throw Dismissed("relay \"" + identity.relay_name + "\" is to have another number of lanes");
+        config.awaited_pull = load_inheritance();
         config.lanes = relay->lanes;
         config.limit = relay->lanes_change;
         config.options = parse_options(load_options(identity.relay_id));

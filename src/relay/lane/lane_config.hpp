@@ -16,6 +16,7 @@ namespace outbox::relay {
 struct LaneConfig : FlowConfig {
     std::optional<unsigned> destination; // the version of its parameters; nullopt: none are set
     bool awaits_exchange = false;        // it then has no destination either (shared_target.hpp)
+    std::string awaited_pull;            // nothing is delivered until it has its lease (pull/positions.hpp)
     const Protocol *protocol = &protocol_named("amqp");
     int lanes = 1;
     std::optional<log::Snapshot> limit; // nothing is read that is not visible in it (lanes_change.hpp)

@@ -4,6 +4,7 @@
 #include "pg/settings.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/store/claim_board.hpp"
+#include "relay/store/inheritance.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/commit_wakeup.hpp"
@@ -70,6 +71,14 @@ bool LogSource::is_of_lane(const log::EventView &head) const
            lane_of(ordering_key_of(head), head.id, lane_.config.lanes) == lane_.identity.lane;
 }
 
+// Each webhook has its own inheritance.
+bool LogSource::is_owed(const log::EventView &event) const
+{
+    const int relay_id = lane_.identity.relay_id;
+    return lane_.config.options.kind == RelayKind::webhooks ? is_for_relay(event, relay_id)
+                                                            : is_owed_to_relay(event, relay_id);
+}
+
 bool LogSource::is_wanted(const log::EventView &head, Passed &passed) const
 {
     if (!is_of_lane(head)) {
@@ -131,7 +140,7 @@ bool LogSource::read(std::size_t room)
     in_transaction("reading the log", [&] {
         require_extension(lane_.identity);
         const auto take = [&](const log::EventView &event) {
-            if (is_for_relay(event, lane_.identity.relay_id))
+            if (is_owed(event))
                 chunk_.push_back(intake_.make_claim(event, now.steady));
             else
                 passed.filtered.add(event.id, event.event_type);

@@ -43,6 +43,7 @@ class LogSource {
     bool read_probe();
     void look_up_keys();
     bool is_of_lane(const log::EventView &head) const;
+    bool is_owed(const log::EventView &event) const;
     bool is_wanted(const log::EventView &head, Passed &passed) const;
     bool filter_is_current();
     std::optional<log::Position> position_ahead();

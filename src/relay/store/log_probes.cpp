@@ -2,7 +2,7 @@
 
 #include "base/probe_hints.hpp"
 #include "log/owned_event.hpp"
-#include "relay/message/audience.hpp"
+#include "relay/store/inheritance.hpp"
 #include "relay/store/parked_table.hpp"
 
 extern "C" {
@@ -142,7 +142,7 @@ void LogProbes::read_next(int relay_id, const log::WindowReader &reader, const l
         read_from_log(candidates_.at(--count_), [&](const log::EventView &event) { probe.emplace(event); });
         if (probe &&
             (reader.position().has_settled(probe->id, probe->xid) || !is_wanted(*probe) ||
-             !is_for_relay(*probe, relay_id) || is_or_follows_parked(relay_id, probe->id, ordering_key_of(*probe))))
+             !is_owed_to_relay(*probe, relay_id) || is_or_follows_parked(relay_id, probe->id, ordering_key_of(*probe))))
             probe.reset();
     }
     next_at_ = std::max(Clock::now() + probe_interval, count_ == 0 ? next_search_ : next_at_);

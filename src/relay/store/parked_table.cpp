@@ -10,6 +10,7 @@
 #include "pg/transaction_lock.hpp"
 #include "pg/typed_query.hpp"
 #include "base/json_text.hpp"
+#include "relay/store/relay_table.hpp"
 #include "relay/store/tally_table.hpp"
 
 extern "C" {
@@ -390,6 +391,31 @@ bool read_from_log(EventId id, const std::function<void(const log::EventView &)>
     if (result.flush_to != InvalidXLogRecPtr) // it may be sent (guarantee G3)
         pg::call([&] { XLogFlush(result.flush_to); });
     return result.shown > 0;
+}
+
+std::int64_t give_up_in_log(int relay_id, const std::vector<EventId> &ids, Reason reason, const std::string &error)
+{
+    const RelayOptions options = parse_options(load_options(relay_id));
+    std::vector<std::int64_t> found; // retention may just have removed the others
+    std::vector<std::optional<std::int64_t>> keys;
+    std::vector<std::string> routing_keys;
+    for (const EventId id : ids)
+        read_from_log(id, [&](const log::EventView &event) {
+            const OrderingKey key = ordering_key_of(event);
+            found.push_back(id.value);
+            keys.push_back(key ? std::optional(static_cast<std::int64_t>(*key)) : std::nullopt);
+            routing_keys.push_back(options.routing_key.expand(event));
+        });
+    for (std::string &routing_key : routing_keys)
+        routing_key = in_database(std::move(routing_key));
+    const std::string event = copied_columns();
+    return pg::change("INSERT INTO outbox.parked (" + event +
+                          ", relay_id, key_hash, routing_key, state, reason, since, last_error) SELECT " + event +
+                          ", $1, key_hash, routing_key, 'dead', $5, clock_timestamp(), $6"
+                          "  FROM unnest($2, $3, $4) AS given (number, key_hash, routing_key),"
+                          "       LATERAL (SELECT * FROM outbox.event WHERE id = number LIMIT 1) AS e"
+                          " WHERE " OUTBOX_UNSETTLED("$1") " ON CONFLICT DO NOTHING",
+                      {relay_id, found, keys, routing_keys, name_of(reason), error});
 }
 
 void write_parked(int relay_id, const ParkedChanges &changes)

@@ -72,6 +72,11 @@ std::optional<log::EventId> read_by_ids(log::EventQuery &query, const std::vecto
 // The same for one event of the log; false: there is none of that id.
 bool read_from_log(log::EventId id, const std::function<void(const log::EventView &)> &sink);
 
+// Makes dead letters of those of these events that the relay has not settled, and returns their number. Each row is as
+// the lane would have parked it.
+std::int64_t give_up_in_log(int relay_id, const std::vector<log::EventId> &ids, Reason reason,
+                            const std::string &error);
+
 // Writes the changes: added rows get their copies from the log. A row that someone else has added or taken away
 // meanwhile stays as that one left it.
 void write_parked(int relay_id, const ParkedChanges &changes);

@@ -58,8 +58,9 @@ struct Delivery {
     bool awaits_transform = false; // the body is the envelope, and the following IDs are reserved for the results
     bool late = false;             // it was resent, so a later event of its key may have arrived
     bool dead = false;
-    bool stored = false; // it has a row in outbox.webhook_delivery
-    bool listed = false; // a checkpoint has written its ID to its page
+    bool skipped = false; // of one that is added as dead
+    bool stored = false;  // it has a row in outbox.webhook_delivery
+    bool listed = false;  // a checkpoint has written its ID to its page
     bool in_flight = false;
     // These five are not stored.
     Origin origin{};

@@ -6,6 +6,7 @@
 #include "pg/guard.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/message/message.hpp"
+#include "relay/store/inheritance.hpp"
 #include "relay/webhook/event_context.hpp"
 
 namespace outbox::webhook {
@@ -38,6 +39,13 @@ Delivery delivery_of(const Config &config, const log::EventView &event, std::sha
             .awaits_transform =
                 event.event_type == ping_type ? transforms_pings(config.options) : config.options.has_transform(),
             .origin = Origin::of(event.workspace_id.value_or(""), event.event_type)};
+}
+
+Delivery with_fate(Delivery delivery, relay::Fate fate)
+{
+    delivery.dead = fate != relay::Fate::pending;
+    delivery.skipped = fate == relay::Fate::skipped;
+    return delivery;
 }
 
 // Whether a JSON string stands for the name. An outbox table's payload may spell it with escapes.
@@ -169,18 +177,19 @@ std::size_t Router::fan_out(const log::EventView &event, WallTime now)
         if (event.event_type == disabled_type && !scheduler_.endpoints().at(config->id).active())
             continue; // it would arrive when it is no longer true
         const relay::SeenEvent seen = seen_by(config->options, tenancy);
-        if (!scheduler_.admit(config->id, seen.event, now))
+        const relay::Fate fate = relay::inherited_fate(event, config->id);
+        if (fate == relay::Fate::delivered || !scheduler_.admit(config->id, seen.event, now))
             continue;
         if (!seen.is_original) {
             std::string payload;
             const log::EventView own = redacted(seen, payload);
-            scheduler_.add(delivery_of(*config, own, encode(own, config->options.body)), now);
+            scheduler_.add(with_fate(delivery_of(*config, own, encode(own, config->options.body)), fate), now);
             continue;
         }
         auto &content = contents[static_cast<std::size_t>(config->options.body)];
         if (!content)
             content = encode(event, config->options.body);
-        scheduler_.add(delivery_of(*config, event, content), now);
+        scheduler_.add(with_fate(delivery_of(*config, event, content), fate), now);
     }
     return configs.size();
 }
@@ -194,6 +203,13 @@ std::optional<Delivery> Router::remake(const Config &config, const log::EventVie
     std::string payload;
     const log::EventView shown = redacted(seen, payload);
     return delivery_of(config, shown, encode(shown, config.options.body));
+}
+
+std::optional<Delivery> Router::make_deferred(const Config &config, const log::EventView &event)
+{
+    const relay::Fate fate = relay::inherited_fate(event, config.id);
+    auto delivery = fate == relay::Fate::delivered ? std::nullopt : remake(config, event);
+    return delivery ? std::optional(with_fate(std::move(*delivery), fate)) : std::nullopt;
 }
 
 } // namespace outbox::webhook

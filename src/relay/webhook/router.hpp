@@ -23,6 +23,8 @@ class Router {
     // The delivery of an event that fan_out() has passed earlier, as today's options make it. There is none if the
     // webhook has since got a tenant that excludes the event.
     std::optional<Delivery> remake(const Config &config, const log::EventView &event);
+    // The same for an event that has had no delivery yet. Another second server may have settled it meanwhile.
+    std::optional<Delivery> make_deferred(const Config &config, const log::EventView &event);
 
   private:
     void unlist(WebhookId id);

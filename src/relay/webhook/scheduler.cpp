@@ -1,5 +1,6 @@
 #include "relay/webhook/scheduler.hpp"
 
+#include "relay/store/inheritance.hpp"
 #include "relay/webhook/event_context.hpp"
 #include "relay/webhook/retry_policy.hpp"
 
@@ -237,14 +238,17 @@ void Scheduler::add(Delivery delivery, WallTime now)
     } else if (delivery.event != 0) {
         delivery.page = append_to_list(endpoint, delivery.event);
     }
-    if (may_keep_in_memory(endpoint, delivery, now)) {
+    ++(delivery.dead ? state.dead : state.backlog);
+    if (delivery.dead)
+        changes_.deaths.push_back(
+            {delivery.webhook, delivery.id, now, relay::inherited_error, delivery.content, delivery.skipped});
+    if (!delivery.dead && may_keep_in_memory(endpoint, delivery, now)) {
         put(endpoint, endpoint.queue.end(), std::move(delivery));
     } else {
         remove_from_list(delivery);
         spill(std::move(delivery));
         endpoint.note_table_change();
     }
-    ++state.backlog;
     count_arrears(endpoint, 0, now);
     list(endpoint);
 }

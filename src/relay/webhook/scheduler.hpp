@@ -30,6 +30,7 @@ struct Death {
     WallTime at;
     std::string error;
     std::shared_ptr<const Content> content; // a dead letter shows what has failed
+    bool skipped = false;
 };
 
 // Event IDs, by their webhook and page.

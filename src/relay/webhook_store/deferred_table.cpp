@@ -46,7 +46,7 @@ std::vector<Delivery> remake_listed(Router &router, const Endpoint &endpoint, co
         const log::EventView *event = reader.read(each.event);
         if (event != nullptr && router.scheduler().hold_for(each.webhook, *event, now))
             break;
-        if (auto delivery = event != nullptr ? router.remake(endpoint.config, *event) : std::nullopt) {
+        if (auto delivery = event != nullptr ? router.make_deferred(endpoint.config, *event) : std::nullopt) {
             delivery->page = each.page;
             delivery->queued_at = each.queued_at;
             deliveries.push_back(std::move(*delivery));

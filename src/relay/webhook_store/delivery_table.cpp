@@ -118,13 +118,14 @@ void write_first_failures(const std::vector<Delivery> &deliveries)
 void write_deaths(const std::vector<Death> &deaths)
 {
     static pg::Query<> update(R"sql(
-        UPDATE outbox.webhook_delivery AS d SET died_at = c.at, last_error = c.error, body = coalesce(d.body, c.body)
-          FROM unnest($1, $2, $3, $4, $5) AS c (webhook, id, at, error, body),
+        UPDATE outbox.webhook_delivery AS d SET died_at = c.at, last_error = c.error, body = coalesce(d.body, c.body), skipped = c.skipped
+          FROM unnest($1, $2, $3, $4, $5, $6) AS c (webhook, id, at, error, body, skipped),
                LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
          WHERE d.ctid = found.ctid)sql");
     pg::Batch rows;
     for (const Death &each : deaths)
-        rows.add(each.webhook, each.id, each.at, relay::in_database(each.error), from_utf8(each.content->body));
+        rows.add(each.webhook, each.id, each.at, relay::in_database(each.error), from_utf8(each.content->body),
+                 each.skipped);
     rows.run(update);
 }
 
@@ -398,10 +399,10 @@ std::vector<std::string> skip_deliveries(Router &router, const Config &config, c
             SELECT id FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead AND $2::uuid IN (message_id, event_id))sql",
                                                      {config.id, event_id}))
         if (const auto delivery = read_delivery(router, config, id)) {
-            pg::change("UPDATE outbox.webhook_delivery SET dead = true, skipped = true, next_attempt_at = NULL"
+            pg::change("UPDATE outbox.webhook_delivery SET dead = true, next_attempt_at = NULL"
                        " WHERE webhook_id = $1 AND id = $2",
                        {config.id, id});
-            deaths.push_back({config.id, id, relay::wall_now(), relay::in_utf8(reason), delivery->content});
+            deaths.push_back({config.id, id, relay::wall_now(), relay::in_utf8(reason), delivery->content, true});
             messages.push_back(delivery->content->message_id);
         }
     write_deaths(deaths);
