@@ -179,6 +179,8 @@ Plan make_plan(const capture::Adoption &adoption)
     plan.max_row_bytes = pg::settings::kilobytes(pg::settings::max_message_size);
     plan.is_sql_edition = pg::call([&] { return is_sql_edition(table); });
     plan.keep_for = adoption.keep_for.value_or(std::chrono::seconds{});
+    if (plan.keeps_rows()) // the source knows by this ID which events a destination is owed
+        plan.columns[ColumnMap::event_id] = "event_id";
     return plan;
 }
 

@@ -2,8 +2,8 @@
 // so the keeper supervises it like a lane. It talks to the source through libpq, and holds no transaction meanwhile.
 //
 // A row becomes an event only when it is durable at the source, and is marked there only after its event is durable
-// here. If that mark is lost, the row is read again, and its event_id makes it a duplicate. The SQL edition also
-// keeps a marked row until it is delivered (kept_rows.hpp).
+// here. If that mark is lost, the row is read again, and its event_id makes it a duplicate. The SQL edition
+// instead numbers its rows as they are read, and keeps each until it is delivered (kept_rows.hpp).
 #include "base/backoff.hpp"
 #include "log/read/standby_gate.hpp"
 #include "pg/settings.hpp"
@@ -85,13 +85,15 @@ class PullWorker {
     void load_too_large_rows();
     void with_pull(const char *activity, const std::function<void()> &body);
     bool log_has_room();
+    bool hold_lease();
     milliseconds watch_other_puller();
     milliseconds wait_for_room();
     milliseconds read_and_move();
     milliseconds rest();
     milliseconds rest_between_turns(milliseconds pause);
     void move(const std::vector<SourceRow> &rows);
-    void store(const std::vector<SourceRow> &rows);
+    void store_and_mark(const std::vector<SourceRow> &rows);
+    bool store(const std::vector<SourceRow> &rows);
     void await_standby();
     void attend();
     void attend_process();
@@ -110,7 +112,8 @@ class PullWorker {
     Clock::time_point plan_loaded_at_{};
     std::optional<SourceTable> source_;
     std::optional<SourceLease> lease_;
-    KeptRows kept_{identity_.relay_id, plan_, [this] { attend(); }, std::bind_front(&PullWorker::with_pull, this)};
+    KeptRows kept_{{identity_.relay_id, plan_, [this] { attend(); }, std::bind_front(&PullWorker::with_pull, this),
+                    [this] { await_standby(); }}};
     Clock::time_point checked_at_{};
     Clock::time_point capture_checked_at_ = worker::notes::find_time(capture_check_note).value_or(Clock::time_point{});
     Advice hidden_rows_; // from the last check
@@ -136,7 +139,7 @@ End PullWorker::run()
         reason = std::current_exception();
     }
     if (lease_)
-        lease_->release();
+        lease_->release(kept_.seen());
     if (reason)
         std::rethrow_exception(reason);
     return End::in_order;
@@ -230,18 +233,37 @@ milliseconds PullWorker::work()
         source_->refresh_shape();
         check_table();
     }
-    if (!lease_->hold())
+    if (!hold_lease())
         return watch_other_puller();
 
+    if (plan_.keeps_rows())
+        kept_.open(*source_, *lease_);
     if (display_.counts().state == LaneState::connecting)
         display_.enter(LaneState::relaying);
     check_capture();
     load_too_large_rows();
-    const bool has_more_to_release = plan_.keeps_rows() && kept_.release(*source_, *lease_);
+    const bool has_more_to_release = plan_.keeps_rows() && kept_.release(*source_);
     if (!log_limit_.empty() && !log_has_room())
         return wait_for_room();
     const milliseconds pause = read_and_move();
     return has_more_to_release ? 0ms : pause;
+}
+
+// A refusal is an exception, but the destinations must stop for it too.
+bool PullWorker::hold_lease()
+{
+    std::exception_ptr failure; // the server must not be called inside a catch block
+    try {
+        if (lease_->hold())
+            return true;
+    } catch (const SourceError &) {
+        failure = std::current_exception();
+    }
+    if (plan_.keeps_rows() && lease_->was_denied())
+        kept_.stand_by();
+    if (failure)
+        std::rethrow_exception(failure);
+    return false;
 }
 
 milliseconds PullWorker::read_and_move()
@@ -283,8 +305,6 @@ void PullWorker::connect()
     if (has_failed())
         source_->start_with_one_row();
     check_table();
-    if (plan_.keeps_rows())
-        kept_.open(*source_);
     lease_.emplace(identity_, plan_, source_->shape(), [this] { attend_process(); });
 }
 
@@ -393,6 +413,17 @@ milliseconds PullWorker::rest()
 
 void PullWorker::move(const std::vector<SourceRow> &rows)
 {
+    if (plan_.keeps_rows()) {
+        store(rows);
+        kept_.note_stored(rows);
+    } else {
+        store_and_mark(rows);
+    }
+    last_row_at_ = Clock::now();
+}
+
+void PullWorker::store_and_mark(const std::vector<SourceRow> &rows)
+{
     // Such a row would make a new event each time that it is marked. The key is compared too, because the source can
     // reuse a transaction ID after a crash.
     const auto was_marked = [&](const SourceRow &row) {
@@ -400,20 +431,15 @@ void PullWorker::move(const std::vector<SourceRow> &rows)
     };
     if (std::ranges::any_of(rows, was_marked))
         throw_still_pending();
-    if (plan_.keeps_rows())
-        kept_.flush_commits(*source_, *lease_);
-    else
-        source_->flush_commits();
-    store(rows);
+    source_->flush_commits();
+    const bool has_duplicates = store(rows);
+    const bool is_reread = std::exchange(first_key_, rows.front().key) == rows.front().key && has_duplicates;
+    rereads_ = is_reread ? rereads_ + 1 : 0;
     await_standby();
-    if (plan_.keeps_rows())
-        kept_.keep(*source_, *lease_, rows);
-    else
-        marked_by_ = source_->settle(rows);
+    marked_by_ = source_->settle(rows);
     marked_keys_.clear();
     for (const SourceRow &row : rows)
         marked_keys_.insert(row.key);
-    last_row_at_ = Clock::now();
     if (rereads_ >= max_rereads)
         throw_still_pending();
 }
@@ -460,20 +486,22 @@ milliseconds PullWorker::watch_other_puller()
     return std::clamp<milliseconds>(schedule_.pause_for_cost(), SourceLease::interval, slowest_poll);
 }
 
-// The commit is flushed before it is visible, so a duplicate is durable too.
-void PullWorker::store(const std::vector<SourceRow> &rows)
+// The commit is flushed before it is visible, so a duplicate is durable too. Returns whether there was one.
+bool PullWorker::store(const std::vector<SourceRow> &rows)
 {
     Appended appended;
-    with_pull("appending pulled rows",
-              [&] { appended = append_rows(identity_.relay_id, identity_.relay_name, plan_, rows); });
+    with_pull("appending pulled rows", [&] {
+        appended = append_rows({identity_.relay_id, identity_.relay_name, plan_, kept_.source()}, rows);
+        if (plan_.keeps_rows())
+            kept_.note_appended(rows);
+    });
     display_.counts().published += appended.events;
     display_.counts().republished += appended.duplicates;
     if (!appended.errors.empty()) // the message can quote the row, so it stays out of the statistics
         pg::warn("outbox_relay: " + display_.name() + ": " + std::to_string(appended.errors.size()) +
                      " invalid rows became dead letters, the first because: " + appended.errors.front(),
                  "See outbox.dead_letters.");
-    const bool is_reread = std::exchange(first_key_, rows.front().key) == rows.front().key && appended.duplicates > 0;
-    rereads_ = is_reread ? rereads_ + 1 : 0;
+    return appended.duplicates > 0;
 }
 
 // After a failover, the standby would have neither the events nor pending rows to make them from.

@@ -11,8 +11,14 @@ struct Appended {
     std::vector<std::string> errors; // of the rows that have become dead letters
 };
 
-// `name` is that of the foreign table.
-Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std::span<const SourceRow> rows);
+struct RowOrigin {
+    int pull_id;
+    const std::string &name; // of the foreign table
+    const Plan &plan;
+    const std::string &source; // its ID, if it keeps the rows
+};
+
+Appended append_rows(const RowOrigin &origin, std::span<const SourceRow> rows);
 
 // The rows that have a dead letter because they are too large, for SourceTable::pass_over_only().
 std::vector<std::string> find_too_large_rows(int pull_id, const std::string &name);

@@ -76,9 +76,7 @@ constexpr const char *find_callable = R"sql(
      WHERE nspname = 'outbox' AND proname = $1
        AND has_schema_privilege(n.oid, 'USAGE') AND has_function_privilege(p.oid, 'EXECUTE'))sql";
 
-constexpr const char *find_kept_table = R"sql(
-    SELECT WHERE $1::regclass = 'outbox.sql_edition_event'::regclass
-       AND has_table_privilege('outbox.sql_edition_kept', 'SELECT') AND has_table_privilege('outbox.sql_edition_kept', 'DELETE'))sql";
+constexpr const char *find_event_table = "SELECT WHERE $1::regclass = 'outbox.sql_edition_event'::regclass";
 
 constexpr const char *select_capture_problems = R"sql(
     SELECT severity, left(problem, 100), left(detail, 500) FROM outbox.capture_problems()
@@ -215,8 +213,8 @@ std::vector<Advice> advise(SourceSession &session, const Plan &plan, const Table
 
 bool may_keep_rows(SourceSession &session, const Plan &plan)
 {
-    return plan.is_sql_edition && !session.select(find_callable, {"claim_lease"}).empty() &&
-           !session.select(find_kept_table, {plan.table}).empty();
+    return plan.is_sql_edition && !session.select(find_callable, {"pull_events"}).empty() &&
+           !session.select(find_event_table, {plan.table}).empty();
 }
 
 SourceError cannot_keep_rows()

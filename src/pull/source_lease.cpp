@@ -37,7 +37,7 @@ constexpr const char *find_lease = "SELECT WHERE pg_relation_size(to_regclass('o
 constexpr const char *drop_snapshot = "SHOW transaction_isolation";
 
 constexpr const char *select_claim = R"sql(
-    SELECT answer, generation, left(missing[1], 45), cardinality(missing)
+    SELECT answer, generation, left(missing[1], 45), cardinality(missing), source
       FROM outbox.claim_lease($1, $2, nullif($3, '')::jsonb))sql";
 
 // A failover keeps the server's ID. A restored backup or another copy gets a new one, because it may be for staging.
@@ -117,14 +117,14 @@ void SourceLease::try_to_hold()
     renew_at_ = Clock::now() + (is_claimed_ ? beat_interval : interval); // a slow renewal must leave time for the rows
 }
 
-void SourceLease::release()
+void SourceLease::release(std::int64_t seen)
 try {
     attend_ = [deadline = Clock::now() + shutdown_patience] {
         if (Clock::now() > deadline)
             throw SourceError("the source did not answer");
     };
     if (std::exchange(is_held_, false) && is_claimed_)
-        session_.select("SELECT outbox.release_lease($1)", {generation()});
+        session_.select("SELECT outbox.release_lease($1, $2)", {generation(), std::to_string(seen)});
 } catch (const SourceError &) {
     // The lease expires instead.
 }
@@ -158,10 +158,12 @@ bool SourceLease::claim()
     SourceSession::Row row = ask(std::exchange(are_destinations_sent_, true) ? "" : destinations_);
     if (row.front() == "free")
         row = ask(destinations_);
+    was_denied_ = row.front() != "granted";
     if (row.front() == "refused")
         throw refusal(server_, row.at(2), std::stoi(row.at(3).value()));
-    if (row.front() != "granted")
+    if (was_denied_)
         return false;
+    source_ = row.at(4).value();
     generation_ = std::stoull(row.at(1).value());
     worker::notes::add(generation_note, worker::notes::forever, generation_);
     return true;

@@ -27,11 +27,14 @@ class SourceLease {
     bool hold();
     // Renews the lease if this puller has it, and the time has come. Call it at least once in each interval.
     void renew();
-    // Lets a standby take over immediately. It gives up within two seconds, and throws nothing for that.
-    void release();
+    // Lets a standby take over immediately. It gives up within two seconds, and throws nothing for that. `seen` is that
+    // of kept_rows.hpp.
+    void release(std::int64_t seen);
 
-    // For outbox.check_lease().
+    // Of the SQL edition's lease. It was denied if the last claim has found another holder, or was refused.
     std::string generation() const { return std::to_string(generation_); }
+    const std::string &source() const { return source_; }
+    bool was_denied() const { return was_denied_; }
 
   private:
     using Clock = std::chrono::steady_clock;
@@ -54,6 +57,8 @@ class SourceLease {
     bool is_held_ = false;
     Clock::time_point renew_at_{};
     std::uint64_t generation_ = 0;
+    bool was_denied_ = false;
+    std::string source_; // its ID
     std::string server_; // the ID of this one
     std::string destinations_;
     bool are_destinations_sent_ = false;

@@ -16,8 +16,6 @@ constexpr std::size_t giant_bytes = (1 << 30) - 1;
 constexpr const char *select_elapsed_microseconds =
     "SELECT (extract(epoch FROM clock_timestamp() - now()) * 1000000)::bigint";
 
-constexpr const char *commit_synchronously = "SET LOCAL synchronous_commit = on";
-
 // The lock is taken by nextval(). That of this session is only for reading the value.
 constexpr const char *select_last_value =
     "SELECT CASE WHEN has_sequence_privilege($1::oid, 'SELECT, USAGE') THEN pg_sequence_last_value($1::oid) END";
@@ -130,37 +128,36 @@ void SourceTable::pass_over(const SourceRow &row)
     passed_over_.push_back(json_array(texts));
 }
 
-// Its columns are the fields, the key, xmin, the number and the elapsed time. Its arguments are the limit, and those of
-// with_passed_over().
-std::string SourceTable::read_statement(bool with_fields, std::optional<std::int64_t> start) const
+std::string SourceTable::select_list(bool with_fields) const
 {
     std::vector<std::string> fields(ColumnMap::field_count, "NULL");
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (with_fields && is_read(field))
             fields[field] = "source." + plan_.columns[field];
-    if (plan_.keeps_rows() && !is_read(ColumnMap::event_id)) // see limited_field()
-        fields[ColumnMap::event_id] = "source.event_id";
+    return sql_list(fields);
+}
+
+// Its columns are the fields, the key, xmin, the number and the elapsed time. Its arguments are the limit, and those of
+// with_passed_over().
+std::string SourceTable::read_statement(bool with_fields, std::optional<std::int64_t> start) const
+{
     std::vector<std::string> order = shape_.order;
     if (order != shape_.key) // the rows of a transaction can have the same time
         order.insert(order.end(), {"cmin::text::bigint", "ctid"});
     const std::string number = number_column();
     const std::string from_start = start ? " AND " + number + " >= " + std::to_string(*start) : "";
-    return "SELECT " + sql_list(fields) + ", " + sql_list(shape_.key, "source.") + ", source.xmin, " + number + ", (" +
-           select_elapsed_microseconds + ") FROM " + plan_.table + " AS source WHERE " + is_wanted(2) + from_start +
-           " ORDER BY " + sql_list(order, "source.") + " LIMIT $1";
+    return "SELECT " + select_list(with_fields) + ", " + sql_list(shape_.key, "source.") + ", source.xmin, " + number +
+           ", (" + select_elapsed_microseconds + ") FROM " + plan_.table + " AS source WHERE " + is_wanted(2) +
+           from_start + " ORDER BY " + sql_list(order, "source.") + " LIMIT $1";
 }
 
-// A kept row stays for as long as a dead letter has its event_id, so a row that is too large gets that even if the
-// column is not mapped.
 std::string SourceTable::limited_field(int field) const
 {
+    if (!is_read(field))
+        return "NULL";
     const std::string value = alias_of(field);
     std::string is_sent = "row_size <= " + std::to_string(plan_.max_row_bytes);
-    if (!is_read(field) && field == ColumnMap::event_id && plan_.keeps_rows())
-        is_sent = "NOT " + is_sent;
-    else if (!is_read(field))
-        return "NULL";
-    else if (field != ColumnMap::payload)
+    if (field != ColumnMap::payload)
         is_sent += " OR octet_length(" + value + "::text) <= " + std::to_string(short_field_bytes);
     return "CASE WHEN " + is_sent + " THEN " + value + " END";
 }
@@ -303,34 +300,74 @@ void SourceTable::recognize_missed(std::vector<SourceRow> &rows)
             row.is_stored = !row.is_too_large && found->second.fields == row.fields;
 }
 
-SourceTable::Batch SourceTable::read(std::size_t most, const std::vector<SourceSession::Statement> &further)
+std::optional<std::int64_t> SourceTable::begin_search(std::chrono::steady_clock::time_point now)
 {
-    const auto now = std::chrono::steady_clock::now();
     if (search_start_.wants_sequence(now))
         search_start_.note_sequence(read_sequence(), now);
-    std::optional<std::int64_t> start = search_start_.start(now);
-    Batch batch = read_from(start, most, further);
-    while (start && !confirm_start()) {
-        start = search_start_.start(now);
-        batch = read_from(start, most, further);
-    }
-    recognize_missed(batch.rows);
-    // An empty batch that is not all says nothing about the first pending row.
+    return search_start_.start(now);
+}
+
+// An empty batch that is not all says nothing about the first pending row.
+void SourceTable::end_search(Batch &batch, bool was_full)
+{
     if (shape_.sequence.empty() || (batch.rows.empty() && !batch.is_all))
-        return batch;
-    SearchStart::Search search{.is_full = !start, .time = batch.search_time};
+        return;
+    SearchStart::Search search{.is_full = was_full, .time = batch.search_time};
     for (const SourceRow &row : batch.rows)
         if (row.number)
             search.numbers.push_back(*row.number);
     search_start_.note_search(search, std::chrono::steady_clock::now());
-    if (!start && search_start_.is_known())
+    if (was_full && search_start_.is_known())
         batch.search_time = {};
+}
+
+SourceTable::Batch SourceTable::read(std::size_t most)
+{
+    const auto now = std::chrono::steady_clock::now();
+    std::optional<std::int64_t> start = begin_search(now);
+    Batch batch = read_from(start, most);
+    while (start && !confirm_start()) {
+        start = search_start_.start(now);
+        batch = read_from(start, most);
+    }
+    recognize_missed(batch.rows);
+    end_search(batch, !start);
     return batch;
 }
 
+// The SQL edition takes an ID in the transaction that inserts it, so no row before the start can precede these rows.
+std::optional<SourceTable::Batch> SourceTable::pull(const std::string &generation, std::int64_t seen)
+try {
+    const std::optional<std::int64_t> start = begin_search(std::chrono::steady_clock::now());
+    Batch batch;
+    std::size_t bytes = 0;
+    const auto take_time = [&](const SourceSession::Row &values) {
+        if (batch.rows.empty())
+            batch.search_time = std::chrono::microseconds(std::stoll(values.back().value()));
+    };
+    const auto take_row = [&](SourceSession::Row values) {
+        take_time(values);
+        bytes += bytes_of(batch.rows.emplace_back(row_of(std::move(values))));
+    };
+    session_.run(
+        {{"SELECT " + select_list(true) +
+              ", pull_order, 0, id, (date_part('epoch', pulled_at - now()) * 1000000)::bigint"
+              " FROM outbox.pull_events($1, $2, $3, $4, $5, $6) AS source",
+          {generation, std::to_string(seen), std::to_string(start.value_or(INT64_MIN)), std::to_string(rows_that_fit_),
+           std::to_string(max_batch_bytes), std::to_string(plan_.max_row_bytes)},
+          take_row},
+         {select_elapsed_microseconds, {}, take_time}});
+    batch.is_all = batch.rows.size() < rows_that_fit_ && bytes < max_batch_bytes / 2;
+    rows_that_fit_ = next_batch_size(rows_that_fit_, batch.rows.size(), bytes);
+    if (!start || confirm_start())
+        end_search(batch, !start);
+    return batch;
+} catch (const UnreadableValue &) {
+    return std::nullopt;
+}
+
 // An unreadable row ends its batch. It is then the first row of the next read, which returns it alone.
-SourceTable::Batch SourceTable::read_from(std::optional<std::int64_t> start, std::size_t most,
-                                          const std::vector<SourceSession::Statement> &further)
+SourceTable::Batch SourceTable::read_from(std::optional<std::int64_t> start, std::size_t most)
 {
     const std::size_t limit = std::min(most, rows_that_fit_);
     Batch batch;
@@ -351,20 +388,16 @@ SourceTable::Batch SourceTable::read_from(std::optional<std::int64_t> start, std
         // With the stored size, a batch that the source has cut never looks complete.
         bytes += std::max(stored, bytes_of(row));
     };
-    std::vector<SourceSession::Statement> statements{
-        {with_size_limits(read_statement(true, start)), with_passed_over({std::to_string(limit)}), take_row},
-        {select_elapsed_microseconds, {}, take_time}};
-    statements.insert(statements.end(), further.begin(), further.end());
     bool is_complete = false;
     try {
-        session_.run(std::move(statements));
+        session_.run(
+            {{with_size_limits(read_statement(true, start)), with_passed_over({std::to_string(limit)}), take_row},
+             {select_elapsed_microseconds, {}, take_time}});
         is_complete = true;
     } catch (const UnreadableValue &) { // the server must not be called inside a catch block
     }
     if (!is_complete && batch.rows.empty())
         batch.rows = salvage_first_row(start);
-    if (!is_complete && !further.empty())
-        session_.run(further);
     batch.is_all = is_complete && batch.rows.size() < limit && bytes < max_batch_bytes;
     rows_that_fit_ = next_batch_size(rows_that_fit_, batch.rows.size(), bytes);
     return batch;
@@ -412,8 +445,6 @@ std::vector<SourceRow> SourceTable::salvage_first_row(std::optional<std::int64_t
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (is_read(field) && !salvage_field(row, field))
             return {};
-    if (!row.is_too_large && !is_read(ColumnMap::event_id)) // see limited_field()
-        row.fields[ColumnMap::event_id].reset();
     return {std::move(row)};
 }
 
@@ -440,26 +471,13 @@ std::string SourceTable::settle(std::span<const SourceRow> rows)
 // A commit waits for all earlier WAL only if its transaction has written some. A message is the one write that needs no
 // privilege, and because it is rolled back, no logical consumer gets it. A commit that waits for a missing standby
 // outlives its connection, so the lock keeps later attempts from piling up.
-void SourceTable::flush_commits(std::vector<SourceSession::Statement> first)
+void SourceTable::flush_commits()
 {
-    first.insert(first.end(), {{"SELECT pg_advisory_xact_lock(1868722041, $1::oid::int)", {shape_.oid}},
-                               {"SAVEPOINT flush"},
-                               {"SELECT pg_logical_emit_message(true, 'outbox_relay', ''::text)"},
-                               {"ROLLBACK TO flush"},
-                               {commit_synchronously}});
-    session_.run(std::move(first));
-}
-
-std::optional<std::int64_t> SourceTable::keep(SourceSession::Statement check, std::span<const SourceRow> rows,
-                                              std::int64_t seen)
-{
-    std::vector<std::string> arguments = arrays_of(rows);
-    arguments.push_back(std::to_string(seen));
-    std::optional<std::int64_t> last;
-    const auto take_last = [&](const SourceSession::Row &row) { last = number_in(row.front()); };
-    session_.run(
-        {std::move(check), {"SELECT outbox.keep_events($1, $2, $3)", arguments, take_last}, {commit_synchronously}});
-    return last;
+    session_.run({{"SELECT pg_advisory_xact_lock(1868722041, $1::oid::int)", {shape_.oid}},
+                  {"SAVEPOINT flush"},
+                  {"SELECT pg_logical_emit_message(true, 'outbox_relay', ''::text)"},
+                  {"ROLLBACK TO flush"},
+                  {"SET LOCAL synchronous_commit = on"}});
 }
 
 } // namespace outbox::pull

@@ -51,9 +51,11 @@ class SourceTable {
         // How long the source took to find the first row, or that there is none. 0: the next search will skip that.
         std::chrono::microseconds search_time{};
     };
-    // Returns fewer than `most` rows if they are large, or if one is unreadable. The further statements run
-    // after the read.
-    Batch read(std::size_t most, const std::vector<SourceSession::Statement> &further = {});
+    // Returns fewer than `most` rows if they are large, or if one is unreadable.
+    Batch read(std::size_t most);
+    // Instead of the reading and marking, for kept rows: see outbox.pull_events() at the source. The key of each row is
+    // its pull_order. Returns nothing, and numbers no row, if one is too large or unreadable.
+    std::optional<Batch> pull(const std::string &generation, std::int64_t seen);
     // The last connection may have timed out because of large rows, and the same read would do so forever.
     void start_with_one_row() { rows_that_fit_ = 1; }
     PollSchedule::Milliseconds saved_pause() const { return search_start_.saved_pause(); }
@@ -62,11 +64,7 @@ class SourceTable {
     std::string settle(std::span<const SourceRow> rows);
     // Waits until the rows that were read are durable. A writer without synchronous_commit shows its rows earlier, and
     // a crash would then take back a change whose event was delivered.
-    void flush_commits(std::vector<SourceSession::Statement> first = {});
-    // Instead of settle(), for the SQL edition: see outbox.keep_events() there. `check` runs first. The commit is
-    // synchronous, because a source that lost it in a crash would seem to have gone back in time.
-    std::optional<std::int64_t> keep(SourceSession::Statement check, std::span<const SourceRow> rows,
-                                     std::int64_t seen);
+    void flush_commits();
 
     void pass_over(const SourceRow &row);
     // Replaces the rows that reads pass over. Each is a JSON array of texts: its xmin, and then its key.
@@ -78,15 +76,17 @@ class SourceTable {
     std::string number_column() const; // "NULL" without a sequence
     std::string is_wanted(int parameter) const;
     std::vector<std::string> with_passed_over(std::vector<std::string> arguments) const;
+    std::string select_list(bool with_fields) const;
     std::string read_statement(bool with_fields, std::optional<std::int64_t> start) const;
     std::string limited_field(int field) const;
     std::string with_size_limits(const std::string &read) const;
     void reject_as_too_large(SourceRow &row, std::size_t size) const;
     SequenceState read_sequence();
+    std::optional<std::int64_t> begin_search(std::chrono::steady_clock::time_point now);
     bool confirm_start();
+    void end_search(Batch &batch, bool was_full);
     void recognize_missed(std::vector<SourceRow> &rows);
-    Batch read_from(std::optional<std::int64_t> start, std::size_t most,
-                    const std::vector<SourceSession::Statement> &further);
+    Batch read_from(std::optional<std::int64_t> start, std::size_t most);
     std::string with_given_rows(const std::string &start) const;
     std::vector<std::string> arrays_of(std::span<const SourceRow> rows) const;
     SourceRow row_of(SourceSession::Row values) const;

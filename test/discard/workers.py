@@ -175,8 +175,7 @@ def test_a_pull_reads_keeps_and_releases_rows(brokerless, make_server):
         return source.value("SELECT (SELECT count(*) FROM outbox.event) + (SELECT count(*) FROM outbox.sql_edition_kept)")
 
     source = sql_edition.install(sql_edition.stock_server(make_server))
-    source.execute("""SELECT outbox.emit('kept', '1');
-                      SELECT outbox.keep_events(ARRAY[xmin], ARRAY[id], 0) FROM outbox.sql_edition_event""")
+    source.execute(f"SELECT outbox.emit('kept', '1'); {sql_edition.KEEP_EVENTS}")
     source.execute("SELECT outbox.emit('pending', '2')")
     brokerless.execute(f"{sql_edition.DESTINATION}, outbox.emit('first', '0')")
     wait_until(lambda: brokerless.pids("outbox_relay lane"))        # the keeper would take many minutes to start it later

@@ -492,6 +492,7 @@ def test_every_problem_has_a_section():
     elsewhere += ("restored from a backup",)        # in e2e/operations/restored_backups.py
     elsewhere += "no puller", "old kept events", "rule needs review", "rule lost"       # in e2e/sql_edition/source_health.py
     elsewhere += "source soon deletes", "source capture"        # in e2e/sql_edition/kept_events.py
+    elsewhere += "awaiting source", "handlers missed events"        # in e2e/sql_edition/positions.py
     elsewhere += ("source went back",)      # in e2e/sql_edition/source_lease.py
     assert set(problem_sections()) == {*CASES, *elsewhere, "inbox dead letters in broker"}      # shares its case
 

@@ -180,8 +180,8 @@ def test_the_sql_edition_keeps_a_large_event_beyond_keep_for(pg, edition, option
     edition.execute(";".join(EVENT.format(value) for value in (1, f"repeat('x', {2 * MB})", 3)))
     pull_edition(pg, edition, paused="so that rows can only expire", keep_for="1 s", **options)
     wait_pull(pg, "state = 'idle' AND pulled >= 2")
-    assert (payloads(pg), dead(pg)) == (["1", "3"], [2])
     wait_until(lambda: kept_sizes(edition) == [2 * MB + 2])
+    assert (payloads(pg), dead(pg)) == (["1", "3"], [edition.value("SELECT pull_order FROM outbox.sql_edition_kept")])
     assert problems(edition, "1 s") == {}
 
 

@@ -111,7 +111,7 @@ def test_a_copy_from_the_pulled_events_equals_a_table_that_was_backfilled_beside
 
     copy, seen = {}, Counter()
     for kind, payload, headers in brokerless.execute("""
-            SELECT split_part(event_type, '.', 2), payload, headers - 'outbox-original-xid' FROM outbox.event
+            SELECT split_part(event_type, '.', 2), payload, headers - 'outbox-original-xid' - 'outbox-pulled' FROM outbox.event
              WHERE event_type LIKE 'customers.%' ORDER BY id"""):
         assert headers == ({"outbox-backfill": 0} if kind == "snapshot" else {})
         row, previous = payload["data"], payload["previous_attributes"]
@@ -167,12 +167,11 @@ def test_what_it_cannot_do_completely_and_safely_is_refused(pg, ann):
         call("backfill", "theirs", {}): "belongs to another role", call("backfill", "forced", {}): "row-level security",
         call("backfill", "customers", {"max_row": 1}): "unknown option", "SELECT outbox.backfill(NULL)": "must not be null",
         **{call("backfill", "customers", {"max_rows": bad}): "from 1 to 10000" for bad in (0, 1.5, 10_001, None)},
-        **{call("backfill", "customers", {option: "x"}): f'does not support the option "{option}".*\nHINT'
-           for option in ("relay", "webhook", "max_rate")}}
+        call("backfill", "customers", {"max_rate": 1}): 'does not support the option "max_rate".*\nHINT'}
     for sql, problem in refusals.items():
         with pytest.raises(psycopg.Error, match=problem):
             ann.execute(sql)
     ann.execute("SET outbox.on_unsupported = warn")
-    for options in {}, {"relay": "default", "max_rows": 1}:
+    for options in {}, {"max_rate": 1, "max_rows": 1}:
         assert ann.execute(call("backfill", "customers", options)).fetchone() == (None,)
     assert take(ann) == []

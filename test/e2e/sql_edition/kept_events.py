@@ -93,7 +93,7 @@ def test_a_dead_letter_keeps_only_its_own_row(source, set_up, receiver):
     pg = set_up()
     emit(source, 1, 4)
     failed = wait_until(lambda: [request for request in receiver.requests if request.status == 400])[0]
-    wait_kept(source, [1, 2, 3, 4])
+    wait_kept(source, [2, 3, 4])
     wait_webhook(pg, "crm", "backlog = 3")      # until the lane has recorded the failure, there is nothing to skip
     pg.execute("SELECT outbox.skip_event('webhook', 'crm', %s)", (failed.json["event_id"],))
     wait_webhook(pg, "crm", "dead = 1 AND backlog = 0")
@@ -102,7 +102,7 @@ def test_a_dead_letter_keeps_only_its_own_row(source, set_up, receiver):
     wait_kept(source, [])
 
 
-def test_a_parked_event_and_a_consumer_that_is_away_keep_the_later_rows(source, set_up, receiver):
+def test_a_parked_event_keeps_only_its_row_and_a_consumer_that_is_away_the_later_ones(source, set_up, receiver):
     pg = set_up()
     pg.execute("""CREATE TABLE defect AS SELECT true AS is_present;
                   CREATE FUNCTION handle(event jsonb) RETURNS void LANGUAGE sql AS
@@ -113,14 +113,12 @@ def test_a_parked_event_and_a_consumer_that_is_away_keep_the_later_rows(source, 
     emit(source, 2)
     source.execute("""SELECT outbox.emit('t', '{"n": 3}', 'other', key::text) FROM generate_series(1, 20) AS key""")
     wait_until(lambda: pg.value("SELECT count(*) = 1 FROM outbox.parked WHERE state = 'parked'"))
-    time.sleep(3)
-    assert kept(source) == [2] + 20 * [3]
+    wait_kept(source, [2])
     pg.execute("""UPDATE defect SET is_present = false; SELECT outbox.retry_now('relay', 'handler');
                   SELECT outbox.create_relay('client', jsonb_build_object('consumer', current_user))""")
     wait_kept(source, [])
     emit(source, 4)
-    time.sleep(3)
-    assert kept(source) == [4]
+    wait_kept(source, [4])
     pg.execute("SELECT outbox.ack_events('client', ARRAY(SELECT event_id FROM outbox.receive('client')))")
     wait_kept(source, [])
 
@@ -137,6 +135,7 @@ def test_health_pages_before_the_limit_which_spares_what_the_current_server_lack
     assert "no longer keeps" in first.log_text()
     assert "no longer keeps" in first.value("SELECT detail FROM outbox.problems() WHERE severity = 'failing'")
     first.execute("SELECT outbox.resume_destination('webhook', 'crm')")
+    assert first_arrivals(receiver.wait(2)) == in_order(1, 2)
     wait_until(lambda: problems(first) == {})
 
     first.execute("SELECT outbox.pause_destination('webhook', 'crm')")
@@ -163,28 +162,40 @@ def test_a_tenant_s_webhook_keeps_rows_until_the_limit_and_does_not_page(source,
     assert "failing" not in problems(pg).values()
 
 
-def test_a_puller_moves_nothing_past_rows_that_another_one_has_kept(source, set_up, receiver):
+def test_a_batch_whose_reply_was_lost_arrives_before_later_events(source, set_up, receiver):
     pg = set_up()
     emit(source, 1)
     receiver.wait(1)
-    with source.connect(autocommit=False) as other:
-        other.execute(EMIT, (2, 2, 1))
-        other.execute("""SELECT outbox.keep_events(ARRAY[xmin], ARRAY[id], (extract(epoch FROM clock_timestamp()) * 1e6)::bigint)
-                           FROM outbox.sql_edition_event WHERE payload ->> 'n' = '2'""")
-        other.execute(EMIT, (3, 3, 1))
-    assert first_arrivals(receiver.wait(3)) == in_order(1, 3)
+    with source.connect(autocommit=False) as session:
+        session.execute(EMIT, (2, 2, 1))
+        session.execute("""SELECT FROM outbox.sql_edition_lease AS l, outbox.lock_lease(l.generation) AS locked,
+                                       outbox.pull_events(l.generation, locked.last_order, 0, 10, 1000, 1000)""")
+        session.execute(EMIT, (3, 3, 1))
+    assert [request.json["payload"]["n"] for request in receiver.wait(3)] == [1, 2, 3]
     wait_kept(source, [])
-    assert source.value("SELECT outbox.keep_events('{}', '{}', 0)") == 0
-    pg.execute("SELECT outbox.pause_destination('webhook', 'crm')")
-    emit(source, 4)
-    wait_kept(source, [4])
-    assert source.value("SELECT outbox.keep_events('{}', '{}', 0)") is None
+    assert pg.value("SELECT duplicates FROM outbox.pull_stats()") == 0
+
+
+def test_an_id_that_is_used_again_after_a_truncation_is_not_taken_for_a_pulled_one(source, set_up, receiver):
+    set_up()
+    for number in 1, 2, 3:
+        source.execute("TRUNCATE outbox.sql_edition_event RESTART IDENTITY")
+        emit(source, number)
+        assert receiver.wait(number)[-1].json["payload"]["n"] == number
+
+
+def test_many_rollbacks_between_the_events_lose_and_reorder_nothing(source, set_up, receiver):
+    set_up()
+    source.execute("""DO $$ BEGIN FOR n IN 1 .. 600 LOOP
+                          PERFORM outbox.emit('t', jsonb_build_object('n', n), 'thing', '1'), nextval('outbox.sql_edition_event_id_seq');
+                      END LOOP; END $$""")
+    assert [request.json["payload"]["n"] for request in receiver.wait(600)] == list(range(1, 601))
+    wait_kept(source, [])
 
 
 def test_a_pull_that_gets_another_source_reads_all_of_its_kept_rows(make_server, source, set_up, receiver):
     emit(source, 1, 5)
-    source.execute("""SELECT outbox.keep_events(array_agg(xmin ORDER BY id), array_agg(id ORDER BY id), 0)
-                        FROM outbox.sql_edition_event""")
+    source.execute(sql_edition.KEEP_EVENTS)
     staging = sql_edition.install(sql_edition.stock_server(make_server))
     sql_edition.add_puller(staging)
     emit(staging, 100)
@@ -254,7 +265,7 @@ def test_the_configuration_alters_and_ends_a_pull_and_refuses_one_that_would_kee
         apply_config(pg, pulls={"other": pull_entry(source.port, server="app")})
     assert pg.execute("""SELECT action FROM outbox.apply_config('{"pulls": {}}', prune => true)""") == [("dropped",)]
     assert "pulls" not in pg.value("SELECT outbox.export_config()")
-    source.execute("REVOKE EXECUTE ON FUNCTION outbox.claim_lease FROM relay")
+    source.execute("REVOKE EXECUTE ON FUNCTION outbox.pull_events FROM relay")
     with pytest.raises(psycopg.errors.FdwError, match=r"(?s)cannot keep pulled rows.*grant_access\('ROLE', 'pull'\)"):
         apply_config(pg, pulls={"other": pull_entry(source.port)})
     source.execute("REVOKE USAGE ON SCHEMA outbox FROM relay")

@@ -40,6 +40,8 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "pull incomplete": "Give the pull's user a policy that shows all rows, or add the new status to pending_status.",
         "source soon deletes": "Repair or resume the destination with the oldest pending event, or raise the pull's keep_for.",
         "source went back": "Empty and backfill the copies of your tables, and then make that call.",
+        "awaiting source": "Stop this server if another one has replaced it. Otherwise repair the pull's connection.",
+        "handlers missed events": "Repair what the handlers write, for example with a backfill, and then make that call.",
         "source capture": "Run outbox-relay status at the source, and repair its triggers or rules there.",
         "pull failures": "Insert a corrected row at the source for each dead letter, and only then discard it.",
         "pull paused": "Resume the pull, unless this database is a copy.",

@@ -39,7 +39,7 @@ IF NOT is_update THEN
     CREATE UNLOGGED SEQUENCE outbox.lastval MINVALUE -9223372036854775808 CYCLE;     -- see next_id()
 
     CREATE VIEW outbox.event AS SELECT * FROM outbox.sql_edition_event;
-    COMMENT ON VIEW outbox.event IS 'The events that have not been pulled yet, under the name that tests use with the extension.';
+    COMMENT ON VIEW outbox.event IS 'The events that wait or have just been pulled, under the name that tests use with the extension.';
 END IF;
 
 -- A dump of only the data has the waiting events and the sequence, which collide with those of the database that loads it.

@@ -10,8 +10,12 @@ IF to_regclass('outbox.sql_edition_lease') IS NULL THEN
         puller     text NOT NULL,       -- the server that may change the destinations: usually the last holder
         generation bigint,
         beat_at    timestamptz,         -- null: the lease was released
-        last_order bigint,              -- the highest pull_order that was given, unless a kept event has a higher one
-        salt       uuid NOT NULL DEFAULT gen_random_uuid()
+        salt       uuid NOT NULL DEFAULT gen_random_uuid(),
+        -- The rest belongs to 17_pull.sql.
+        last_order   bigint,                    -- the highest pull_order that was given, unless a batch has a higher one
+        pulled_ids   int8multirange,            -- of the open batches up to that one
+        closed_order bigint NOT NULL DEFAULT 0, -- no batch up to here is open
+        checkpoint   bigint NOT NULL DEFAULT 0  -- grows with each change of the positions
     );
     CREATE TABLE outbox.sql_edition_destination (
         name    text PRIMARY KEY,       -- with its kind
@@ -39,9 +43,9 @@ $$;
 --
 -- The answer is "granted", "taken" by another server, "refused" with the missing destinations, or "free": the caller must
 -- repeat the call with its destinations. A server that starts after a crash waits too, but only for two beats. The holder
--- may be its own original, of which it is a disk snapshot.
+-- may be its own original, of which it is a disk snapshot. "source" identifies this database, also after a recovery or a move.
 CREATE OR REPLACE FUNCTION outbox.claim_lease(caller text, held bigint, destinations jsonb,
-                                              OUT answer text, OUT generation bigint, OUT missing text[])
+                                              OUT answer text, OUT generation bigint, OUT source text, OUT missing text[])
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_hashjoin = on AS $$
 DECLARE
     lease outbox.sql_edition_lease;
@@ -77,52 +81,8 @@ BEGIN
             ON CONFLICT (name) DO UPDATE SET address = excluded.address;
         PERFORM set_config('synchronous_commit', 'on', true);
     END IF;
-    SELECT 'granted', lease.generation INTO answer, generation;
+    SELECT 'granted', lease.generation, left(encode(sha256(uuid_send(lease.salt)), 'hex'), 8) INTO answer, generation, source;
 END $$;
-
--- Each transaction that moves or deletes kept events starts with this call, so that a former holder changes nothing. It returns
--- the highest pull_order that was given here, or null if that is unknown. If the puller has seen a higher one, this database
--- went back in time. "seen" then becomes that number, so that it outlasts the events that the transaction deletes.
-CREATE OR REPLACE FUNCTION outbox.check_lease(held bigint, seen bigint DEFAULT NULL) RETURNS bigint
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    last bigint;
-    last_kept bigint;
-BEGIN
-    PERFORM pg_advisory_xact_lock('outbox.sql_edition_kept'::regclass::bigint << 32);
-    SELECT max(pull_order) INTO last_kept FROM outbox.sql_edition_kept;     -- first, as a TRUNCATE locks the tables in this order
-    SELECT last_order INTO last FROM outbox.sql_edition_lease WHERE generation = held;
-    IF NOT FOUND THEN
-        RAISE object_in_use USING MESSAGE = 'this server no longer has the lease';
-    ELSIF seen > coalesce(last, -1) THEN
-        UPDATE outbox.sql_edition_lease SET last_order = seen;
-    END IF;
-    PERFORM set_config('outbox.has_lease', 'on', true);
-    RETURN CASE WHEN last IS NOT NULL THEN greatest(last, last_kept) END;
-END $$;
-
--- A puller that does not ask for the lease must not take events. The installer may delete kept events, and their highest
--- number is then saved, or the puller would find that this database went back.
-CREATE OR REPLACE FUNCTION outbox.guard_kept_events() RETURNS trigger
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF pg_has_role(session_user, current_user, 'MEMBER') THEN
-        UPDATE outbox.sql_edition_lease SET last_order = greatest(last_order, (SELECT max(pull_order) FROM outbox.sql_edition_kept));
-    ELSIF EXISTS (SELECT FROM outbox.sql_edition_lease) THEN
-        RAISE object_in_use USING MESSAGE = 'only the holder of the lease may change the kept events',
-            HINT = 'Update outbox_relay on this second server.';
-    END IF;
-    RETURN NULL;
-END $$;
-IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'outbox.sql_edition_kept'::regclass AND tgname = 'guard') THEN
-    CREATE TRIGGER guard BEFORE INSERT OR DELETE OR TRUNCATE ON outbox.sql_edition_kept
-        WHEN (current_setting('outbox.has_lease', true) IS DISTINCT FROM 'on') EXECUTE FUNCTION outbox.guard_kept_events();
-END IF;
-
-CREATE OR REPLACE FUNCTION outbox.release_lease(held bigint) RETURNS void
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    UPDATE outbox.sql_edition_lease SET beat_at = NULL WHERE generation = held
-$$;
 
 -- It names one server, because a call that admitted any could admit a staging server that happens to wait.
 CREATE OR REPLACE FUNCTION outbox.allow_puller(server text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

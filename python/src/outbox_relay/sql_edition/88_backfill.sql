@@ -62,8 +62,8 @@ END $$;
 --
 -- The first statement only locks, so that an attempt which meets a writer leaves no dead events. The second one locks too,
 -- because a deleted key may be back. As in the extension, the caller's settings do not name the initiator.
-CREATE OR REPLACE FUNCTION outbox.insert_snapshots(target regclass, t outbox.tracking, keys text[], waits boolean) RETURNS void
-    LANGUAGE plpgsql STRICT AS $$
+CREATE OR REPLACE FUNCTION outbox.insert_snapshots(target regclass, t outbox.tracking, keys text[], waits boolean, options jsonb)
+    RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     locked CONSTANT text := format('(VALUES %s) AS keys, LATERAL (SELECT * FROM %s WHERE %s FOR SHARE %s) AS new_row',
                                    outbox.constants_sql(target, t, keys), outbox.table_sql(target),
@@ -83,7 +83,8 @@ BEGIN
                  ELSE format('%s WHERE %s IS NOT NULL',
                              outbox.insert_from_sql('INSERT', NULL, 'new_row', locked, 'id, event_type, headers',
                                                     format('outbox.next_id(), %s, $1', event_type), t), event_type) END
-      USING '{"outbox-backfill": 0}'::jsonb;    -- no job of the second server has this ID
+      USING jsonb_strip_nulls(jsonb_build_object('outbox-backfill', 0,      -- no job of the second server has this ID
+                                                 'outbox-to-relay', options -> 'relay', 'outbox-to-webhook', options -> 'webhook'));
 END $$;
 
 -- Locks the table as a writer does, which keeps its columns and its rule as they are, and returns its tracking.
@@ -147,31 +148,31 @@ BEGIN
     END IF;
 END $$;
 
-CREATE OR REPLACE FUNCTION outbox.backfill_loop_hint(target regclass, filter text) RETURNS text LANGUAGE sql STABLE
+CREATE OR REPLACE FUNCTION outbox.backfill_loop_hint(target regclass, options jsonb) RETURNS text LANGUAGE sql STABLE
 RETURN format('Outside a transaction block, run: DO $$ BEGIN WHILE outbox.backfill(%L, %L) > 0 LOOP COMMIT; END LOOP; END $$;',
-              target, jsonb_strip_nulls(jsonb_build_object('max_rows', 1000, 'where', filter)));
+              target, jsonb_strip_nulls(options || '{"max_rows": 1000}'));
 
-CREATE OR REPLACE FUNCTION outbox.backfill_whole(target regclass, max_rows int, filter text) RETURNS int LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.backfill_whole(target regclass, max_rows int, options jsonb) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
-    t CONSTANT outbox.tracking := outbox.open_for_backfill(target, filter);
+    t CONSTANT outbox.tracking := outbox.open_for_backfill(target, options ->> 'where');
     keys CONSTANT text[] := outbox.read_keys(target, t, max_rows + 1, 'ASC');
     scanned CONSTANT int := coalesce(array_length(keys, 1), 0);
 BEGIN
     IF scanned > max_rows THEN
         PERFORM outbox.refuse(format('a backfill of more than %s rows in one call', max_rows),
-                              outbox.backfill_loop_hint(target, filter), 'No row is sent.');
+                              outbox.backfill_loop_hint(target, options), 'No row is sent.');
         RETURN NULL;
     END IF;
-    PERFORM outbox.insert_snapshots(target, t, keys, waits => true), outbox.warn_of_omissions(target, t, NULL);
+    PERFORM outbox.insert_snapshots(target, t, keys, true, options), outbox.warn_of_omissions(target, t, NULL);
     RETURN scanned;
 END $$;
 
 -- The position commits with the events. Two callers take turns, because each would otherwise miss the other's position.
-CREATE OR REPLACE FUNCTION outbox.backfill_chunk(target regclass, max_rows int, filter text) RETURNS int LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.backfill_chunk(target regclass, max_rows int, options jsonb) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
-    t CONSTANT outbox.tracking := outbox.open_for_backfill(target, filter);
+    t CONSTANT outbox.tracking := outbox.open_for_backfill(target, options ->> 'where');
     identity CONSTANT text := (SELECT string_agg(k.identity, ',' ORDER BY place) FROM outbox.scan_key(target, t) AS k)
-                              || coalesce(outbox.digest(filter), '');
+                              || coalesce(outbox.digest(nullif(jsonb_strip_nulls(options - 'max_rows'), '{}')::text), '');
     was outbox.sql_edition_backfill;
     keys text[];
     scanned int;
@@ -188,20 +189,19 @@ BEGIN
         RETURN 0;
     ELSIF was.transaction_id = pg_current_xact_id() THEN
         RAISE active_sql_transaction USING MESSAGE = 'cannot backfill another chunk in the same transaction',
-            DETAIL = 'The rows of all chunks would stay locked.', HINT = outbox.backfill_loop_hint(target, filter);
+            DETAIL = 'The rows of all chunks would stay locked.', HINT = outbox.backfill_loop_hint(target, options);
     END IF;
-    PERFORM outbox.insert_snapshots(target, t, keys, waits => max_rows = 1), outbox.warn_of_omissions(target, t, was.advanced_at);
+    PERFORM outbox.insert_snapshots(target, t, keys, max_rows = 1, options), outbox.warn_of_omissions(target, t, was.advanced_at);
     INSERT INTO outbox.sql_edition_backfill
     VALUES (target, identity, keys[scanned:], was.last_key, clock_timestamp(), pg_current_xact_id());
     RETURN scanned;
 END $$;
 
--- Returns false if an unsupported option was only warned of. Ignoring it would send rows to where they were not meant to go.
+-- Returns false if an unsupported option was only warned of.
 CREATE OR REPLACE FUNCTION outbox.check_backfill_options(options jsonb, row_limit int) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    by_filter CONSTANT text := 'Omit it. Every destination whose "event_types" match gets the snapshots.';
-    instead CONSTANT jsonb := jsonb_build_object('relay', by_filter, 'webhook', by_filter,
-        'max_rate', 'Use "max_rows", and sleep between the calls.');
+    receivers CONSTANT text[] := array_remove(ARRAY['relay "' || (options ->> 'relay') || '"',
+                                                    'webhook "' || (options ->> 'webhook') || '"'], NULL);
 BEGIN
     IF jsonb_typeof(options) <> 'object' THEN
         RAISE invalid_parameter_value USING MESSAGE = 'options must be a JSON object', HINT = 'An example is {"max_rows": 1000}.';
@@ -214,11 +214,18 @@ BEGIN
           AND NOT pg_has_role(coalesce(nullif(current_setting('role'), 'none'), session_user), outbox.installer()::oid, 'USAGE') THEN
         RAISE insufficient_privilege USING MESSAGE = 'permission denied for the option "where"',
             HINT = format('Its SQL runs as role %s, so only that role and its members may pass it.', outbox.installer());
+    ELSIF NOT (outbox.is_name(options -> 'relay') AND outbox.is_name(options -> 'webhook')) OR cardinality(receivers) > 1 THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'a backfill takes the name of one "relay" or one "webhook"',
+            HINT = 'Without either, every destination gets the snapshots.';
+    ELSIF receivers <> '{}' AND NOT EXISTS (SELECT FROM outbox.sql_edition_destination WHERE name = receivers[1]) THEN
+        RAISE undefined_object USING MESSAGE = format('the second server has no %s', left(receivers[1], 200)),
+            HINT = 'Create it there. A running pull with kept events reports it within seconds, in outbox.sql_edition_destination.';
     END IF;
-    PERFORM outbox.fail('invalid_parameter_value', format('unknown option "%s"', key), 'The options are "max_rows" and "where".')
-       FROM jsonb_object_keys(options - 'max_rows' - 'where') AS key WHERE NOT jsonb_exists(instead, key);
-    PERFORM outbox.refuse(format('the option "%s" of a backfill', key), instead ->> key, 'No row is sent.')
-       FROM jsonb_object_keys(options - 'max_rows' - 'where') AS key;
+    PERFORM outbox.fail('invalid_parameter_value', format('unknown option "%s"', key),
+                        'The options are "max_rows", "where", "relay" and "webhook".')
+       FROM jsonb_object_keys(options - '{max_rows, where, relay, webhook, max_rate}'::text[]) AS key;
+    PERFORM outbox.refuse('the option "max_rate" of a backfill', 'Use "max_rows", and sleep between the calls.', 'No row is sent.')
+      WHERE jsonb_exists(options, 'max_rate');
     RETURN NOT FOUND;
 END $$;
 
@@ -247,15 +254,15 @@ BEGIN
     max_rows := options ->> 'max_rows';
     LOOP
         BEGIN
-            RETURN CASE WHEN max_rows IS NULL THEN outbox.backfill_whole(target, row_limit, options ->> 'where')
-                        ELSE outbox.backfill_chunk(target, max_rows, options ->> 'where') END;
+            RETURN CASE WHEN max_rows IS NULL THEN outbox.backfill_whole(target, row_limit, options)
+                        ELSE outbox.backfill_chunk(target, max_rows, options) END;
         EXCEPTION WHEN lock_not_available OR deadlock_detected OR serialization_failure THEN
             attempts := attempts + 1;
             IF SQLSTATE = '40001' AND current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
                 RAISE;
             ELSIF max_rows IS NULL AND attempts = 30 THEN
                 RAISE lock_not_available USING MESSAGE = format('could not lock all rows of table %s', target),
-                    HINT = outbox.backfill_loop_hint(target, options ->> 'where');
+                    HINT = outbox.backfill_loop_hint(target, options);
             END IF;
             max_rows := (max_rows + 3) / 4;
         END;

@@ -4,7 +4,7 @@ EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(oid::regprocedure::text,
             AND (proname IN ('branch_sql', 'fingerprint', 'is_secret', 'looks_secret', 'new_tracking', 'warn_of_hidden_key',
                              'without_new_secrets')
                  OR (proname, pronargs) IN (('advise', 3), ('exposed_columns', 2), ('open_for_backfill', 1), ('backfill_whole', 2),
-                                            ('backfill_chunk', 2), ('backfill_loop_hint', 1))));
+                                            ('backfill_chunk', 2), ('backfill_loop_hint', 1), ('insert_snapshots', 4))));
 
 -- Security advisors, such as Supabase's, report each function without a search_path. All helpers inherit a safe one, so this only
 -- quiets them. It leaves out those that run for each event, because a setting costs each call, and prevents inlining.
@@ -14,7 +14,7 @@ EXECUTE (SELECT coalesce(string_agg(format('ALTER FUNCTION %s SET search_path = 
             AND proname <> ALL ('{ask, capture_items, capture_versions, change_of, change_of_lists, check_event_type, checked_headers,
                                   clock_number, difference, event_type_of, fitted, is_anonymous, last_staged, lock_slots, max_event_size,
                                   max_list_items, may_be_off, member_of, net_change, net_versions, new_event_id, next_id, only_change,
-                                  other_tenants, parse_array, payload_of, slot_of, stage, unquoted, write_changes}'));
+                                  other_tenants, parse_array, payload_of, slot_of, stage, unpulled_events, unquoted, write_changes}'));
 
 -- Only new objects lose their privileges, so an update keeps what administrators have granted.
 PERFORM outbox.revoke_defaults(format('FUNCTION %s', oid::regprocedure), proacl)
@@ -49,13 +49,18 @@ IF 'outbox.sql_edition_salt'::regclass <> ALL (older_relations) THEN
     PERFORM outbox.activate_keys();
 END IF;
 IF 'outbox.sql_edition_lease'::regclass <> ALL (older_relations) THEN
-    EXECUTE (SELECT coalesce(string_agg(format('GRANT SELECT ON outbox.sql_edition_lease, outbox.sql_edition_destination TO %s',
-                                               grantee::regrole), ';'), '')
+    EXECUTE (SELECT coalesce(string_agg(format(
+                        'GRANT SELECT ON outbox.sql_edition_lease, outbox.sql_edition_destination, outbox.sql_edition_batch, '
+                        || 'outbox.sql_edition_floor, outbox.sql_edition_owed TO %s',
+                        grantee::regrole), ';'), '')
                FROM pg_class, aclexplode(relacl)
               WHERE oid = 'outbox.sql_edition_backfill'::regclass AND privilege_type = 'SELECT' AND grantee <> 0);
-    EXECUTE (SELECT coalesce(string_agg(format('GRANT EXECUTE ON FUNCTION outbox.claim_lease, outbox.check_lease, '
-                                               || 'outbox.release_lease TO %s', grantee::regrole), ';'), '')
-               FROM pg_proc, aclexplode(proacl) WHERE oid = 'outbox.keep_events'::regproc AND grantee <> 0);
+    -- The purpose "pull" had this function instead.
+    PERFORM outbox.grant_access(grantee::regrole, 'pull')
+       FROM pg_proc, aclexplode(proacl) WHERE oid = to_regproc('outbox.keep_events') AND grantee NOT IN (0, proowner);
+    IF to_regproc('outbox.keep_events') IS NOT NULL THEN
+        DROP FUNCTION outbox.keep_events;
+    END IF;
 END IF;
 IF 'outbox.problems'::regproc <> ALL (older_functions) THEN
     GRANT USAGE ON SCHEMA outbox TO pg_monitor;

@@ -1,0 +1,308 @@
+#include "pull/positions.hpp"
+
+#include "pg/encoding.hpp"
+#include "pg/typed_query.hpp"
+#include "relay/store/inheritance.hpp"
+#include "relay/store/parked_table.hpp"
+#include "worker/commit_actions.hpp"
+#include "worker/worker.hpp"
+
+namespace outbox::pull {
+
+namespace {
+
+using Position = Positions::Position;
+using ByName = Positions::ByName;
+
+// Of all destinations together. It bounds the memory and the time of a checkpoint.
+constexpr int max_owed_events = 100'000;
+
+const Position &position_in(const ByName &positions, const std::string &name)
+{
+    static const Position none;
+    const auto found = positions.find(name);
+    return found == positions.end() ? none : found->second;
+}
+
+std::int64_t floor_in(const ByName &positions, const std::string &name)
+{
+    return position_in(positions, name).floor.value_or(position_in(positions, "").floor.value_or(0));
+}
+
+std::int64_t lowest_floor_in(const ByName &positions)
+{
+    std::int64_t lowest = floor_in(positions, "");
+    for (const auto &[name, position] : positions)
+        lowest = std::min(lowest, position.floor.value_or(lowest));
+    return lowest;
+}
+
+bool has_owed(const ByName &positions, std::optional<std::string_view> state = std::nullopt)
+{
+    for (const auto &[name, position] : positions)
+        for (const auto &[event_id, its_state] : position.owed)
+            if (its_state == state.value_or(its_state))
+                return true;
+    return false;
+}
+
+// A destination keeps the position that the source has until it has passed it here. Below that floor, the source has
+// only what somebody was owed, so a lower one would give this destination the others' events. And this server knows the
+// inherited dead letters only once it has come to them.
+ByName advanced(const ByName &told, ByName own, std::int64_t inherited_through)
+{
+    const std::int64_t own_default = floor_in(own, "");
+    for (const auto &[name, position] : told)
+        own.try_emplace(name);
+    for (auto &[name, position] : own) {
+        const Position &before = position_in(told, name);
+        position.floor = position.floor.value_or(own_default);
+        if (position.floor < std::max(floor_in(told, name), before.owed.empty() ? 0 : inherited_through))
+            position = {floor_in(told, name), before.owed};
+    }
+    const std::int64_t default_floor = floor_in(own, "");
+    for (auto &[name, position] : own)
+        if (!name.empty() && position.floor == default_floor)
+            position.floor.reset();
+    std::erase_if(own, [](const auto &entry) { return entry.second == Position{}; });
+    return own;
+}
+
+// The arguments of outbox.save_positions().
+struct PositionChanges {
+    std::string floors;
+    std::string owed;
+    bool frees_events = false;
+
+    PositionChanges(const ByName &before, const ByName &after)
+    {
+        for (const auto &[name, position] : before)
+            if (!after.contains(name))
+                add(name, position, {});
+        for (const auto &[name, position] : after)
+            add(name, position_in(before, name), position);
+    }
+
+    void add(const std::string &name, const Position &before, const Position &after)
+    {
+        if (before.floor != after.floor) {
+            relay::append_json_string(floors.append(floors.empty() ? "" : ","), name);
+            floors.append(":").append(after.floor ? std::to_string(*after.floor) : "null");
+        }
+        for (const auto &[event_id, state] : before.owed)
+            if (!after.owed.contains(event_id))
+                add_event(name, event_id, std::nullopt);
+        for (const auto &[event_id, state] : after.owed)
+            if (const auto found = before.owed.find(event_id); found == before.owed.end() || found->second != state)
+                add_event(name, event_id, state);
+    }
+
+    void add_event(const std::string &name, const std::string &event_id, std::optional<std::string_view> state)
+    {
+        relay::append_json_string(owed.append(owed.empty() ? "" : ",").append("{\"destination\":"), name);
+        relay::append_json_member(owed, "event_id", event_id);
+        relay::append_json_member(owed, "state", state);
+        owed += '}';
+        frees_events |= !state;
+    }
+};
+
+} // namespace
+
+// The numbers of one source say nothing about another. Marks without a row are those of the same source.
+std::int64_t Positions::attach(const std::string &source)
+{
+    static pg::Query<bool, std::int64_t, bool, std::int64_t, std::int64_t> attach_source(R"sql(
+        WITH other AS (SELECT FROM outbox.pull_source WHERE pull_id = $1 AND source <> $2),
+             own AS (SELECT * FROM outbox.pull_source WHERE pull_id = $1 AND source = $2),
+             unmarked AS (DELETE FROM outbox.pull_mark WHERE pull_id = $1 AND EXISTS (TABLE other)),
+             attached AS (INSERT INTO outbox.pull_source (pull_id, source, confirmed_start, confirmed_log)
+                          SELECT $1, $2, pg_postmaster_start_time(), log_id FROM outbox.installation WHERE NOT EXISTS (TABLE own)
+                              ON CONFLICT (pull_id) DO UPDATE SET source = $2, checkpoint = 0, is_settled = false)
+        SELECT EXISTS (TABLE own), coalesce((SELECT checkpoint FROM own), 0), (SELECT is_settled FROM own) IS TRUE,
+               (SELECT coalesce(max(through), 0) FROM outbox.inherited_position WHERE source = $2 AND through IS NOT NULL),
+               (SELECT coalesce(max(pull_order), 0) FROM outbox.pull_mark WHERE pull_id = $1 AND NOT EXISTS (TABLE other)))sql");
+    std::int64_t seen = 0;
+    context_.transact("reading the pull's marks", [&] {
+        std::tie(was_attached_, checkpoint_, is_settled_, inherited_through_, seen) =
+            attach_source({context_.pull_id, source}).at(0);
+    });
+    source_ = source;
+    is_revoked_ = false;
+    return seen;
+}
+
+// A server without marks reads all kept events again, so it needs the positions even if they are its own.
+void Positions::confirm(SourceSession &session, std::int64_t seen, std::int64_t last_order, std::int64_t checkpoint)
+{
+    static pg::Query<> confirm_source(R"sql(
+        UPDATE outbox.pull_source SET confirmed_start = pg_postmaster_start_time(), confirmed_log = log_id, checkpoint = $2
+          FROM outbox.installation
+         WHERE pull_id = $1 AND (confirmed_start, confirmed_log, checkpoint) IS DISTINCT FROM (pg_postmaster_start_time(), log_id, $2)
+        RETURNING pull_id)sql");
+    const bool is_behind = checkpoint > checkpoint_;
+    const ByName *positions = is_behind || (seen == 0 && checkpoint > 0) ? &told(session) : nullptr;
+    context_.transact("taking over the positions of the destinations", [&] {
+        if (positions != nullptr)
+            inherit(*positions, last_order);
+        if (is_behind && was_attached_)
+            pg::change("UPDATE outbox.pull_source SET gap_found_at = clock_timestamp()"
+                       " WHERE pull_id = $1 AND EXISTS (SELECT FROM outbox.relay WHERE options ? 'handler')",
+                       {context_.pull_id});
+        if (!confirm_source({context_.pull_id, std::max(checkpoint, checkpoint_)}).empty() || positions != nullptr)
+            pg::call([] { relay::announce_relay_change_at_commit(); });
+    });
+    checkpoint_ = std::max(checkpoint, checkpoint_);
+    if (positions != nullptr)
+        inherited_through_ = last_order;
+}
+
+void Positions::revoke()
+{
+    if (std::exchange(is_revoked_, true))
+        return;
+    try {
+        context_.transact("holding the pulled events", [&] {
+            if (pg::change("UPDATE outbox.pull_source SET confirmed_start = NULL"
+                           " WHERE pull_id = $1 AND confirmed_start IS NOT NULL",
+                           {context_.pull_id}) > 0)
+                pg::call([] { relay::announce_relay_change_at_commit(); });
+        });
+    } catch (...) {
+        is_revoked_ = false;
+        throw;
+    }
+}
+
+const ByName &Positions::told(SourceSession &session)
+{
+    if (told_)
+        return *told_;
+    ByName positions;
+    const auto take_floor = [&](const SourceSession::Row &row) {
+        positions[row.at(0).value()].floor = std::stoll(row.at(1).value());
+    };
+    const auto take_event = [&](const SourceSession::Row &row) {
+        positions[row.at(0).value()].owed.emplace(row.at(1).value(), row.at(2).value());
+    };
+    session.run({{"SELECT destination, floor FROM outbox.sql_edition_floor", {}, take_floor},
+                 {"SELECT destination, event_id, state FROM outbox.sql_edition_owed", {}, take_event}});
+    return told_.emplace(std::move(positions));
+}
+
+void Positions::inherit(const ByName &positions, std::int64_t through)
+{
+    std::vector<std::string> names{""};
+    std::vector<std::optional<std::int64_t>> floors{floor_in(positions, "")};
+    std::vector<pg::Value> event_ids(1);
+    std::vector<pg::Value> states(1);
+    const auto add = [&](const std::string &name, std::optional<std::int64_t> floor, pg::Value id, pg::Value state) {
+        names.push_back(name);
+        floors.push_back(floor);
+        event_ids.push_back(std::move(id));
+        states.push_back(std::move(state));
+    };
+    for (const auto &[utf8_name, position] : positions) {
+        const std::string name = relay::in_database(utf8_name);
+        if (position.floor && !name.empty())
+            add(name, position.floor, {}, {});
+        for (const auto &[event_id, state] : position.owed)
+            add(name, {}, event_id, state);
+    }
+    pg::change("DELETE FROM outbox.inherited_position WHERE source = $1", {source_});
+    pg::change(R"sql(
+        INSERT INTO outbox.inherited_position
+        SELECT $1, destination_id, floor, CASE WHEN name = '' AND floor IS NOT NULL THEN $2 END, event_id, state
+          FROM unnest($3, $4, $5::uuid[], $6) AS p (name, floor, event_id, state) JOIN outbox.names_at_source() USING (name))sql",
+               {source_, through, names, floors, event_ids, states});
+    pg::select<pg::Value>("SELECT outbox.settle_inherited($1, $2)", {source_, relay::inherited_error});
+    give_up_dead(std::nullopt);
+}
+
+// Gives the relays their inherited dead letters, of these events or of all that are in the log.
+void Positions::give_up_dead(const std::optional<std::vector<std::string>> &event_ids) const
+{
+    std::map<std::pair<int, relay::Reason>, std::vector<log::EventId>> dead;
+    for (const auto &[relay_id, is_skipped, id] : pg::select<int, bool, std::int64_t>(
+             R"sql(
+            SELECT relay_id, state = 'skipped', e.id
+              FROM outbox.inherited_position JOIN outbox.relay ON relay_id = destination_id JOIN outbox.emitted AS e USING (event_id)
+             WHERE source = $1 AND state <> 'pending' AND ($2 OR event_id = ANY ($3::uuid[])) ORDER BY e.id)sql",
+             {source_, !event_ids, event_ids.value_or(std::vector<std::string>())}))
+        dead[{relay_id, is_skipped ? relay::Reason::skipped : relay::Reason::refused}].push_back({id});
+    for (const auto &[kind, ids] : dead) {
+        relay::wait_for_parked(kind.first); // outbox.drop_relay() would leave these rows behind
+        relay::give_up_in_log(kind.first, ids, kind.second, relay::inherited_error);
+    }
+}
+
+void Positions::note_appended(std::span<const SourceRow> rows)
+{
+    static pg::Query<> unsettle("UPDATE outbox.pull_source SET is_settled = false WHERE pull_id = $1");
+    if (std::exchange(is_settled_, false)) // after a rollback, attach() reads it again
+        unsettle({context_.pull_id});
+    if (std::stoll(rows.front().key.front()) > inherited_through_)
+        return;
+    std::vector<std::string> event_ids;
+    for (const SourceRow &row : rows)
+        if (row.fields[ColumnMap::event_id])
+            event_ids.push_back(*row.fields[ColumnMap::event_id]);
+    give_up_dead(event_ids);
+}
+
+ByName Positions::load_own()
+{
+    static pg::Query<std::string, std::optional<std::int64_t>, pg::Value, pg::Value> select(
+        "SELECT * FROM outbox.pull_positions($1, $2, $3)");
+    ByName own;
+    relay::in_transaction("finding the positions of the destinations", [&] {
+        for (auto &[name, floor, event_id, state] : select({context_.pull_id, source_, max_owed_events})) {
+            Position &position = own[pg::utf8(name)];
+            if (floor)
+                position.floor = floor;
+            else if (std::string &known = position.owed[event_id.value()]; known != "unread")
+                known = std::move(state.value());
+        }
+    });
+    return own;
+}
+
+// The commit also flushes what the lanes have recorded. A number is above every earlier one, even if the source has
+// lost that, because a new holder's generation is the source's clock.
+Positions::Checkpoint Positions::prepare_checkpoint(SourceSession &session, const std::string &generation,
+                                                    std::int64_t seen)
+{
+    static pg::Query<> record("UPDATE outbox.pull_source SET checkpoint = $2, is_settled = $3 WHERE pull_id = $1");
+    const ByName &before = told(session);
+    ByName own = load_own();
+    const std::int64_t lowest_own = lowest_floor_in(own);
+    const bool is_settled = lowest_own >= seen && seen >= inherited_through_ && !has_owed(own, "pending");
+    const bool ends_inheritance = inherited_through_ > 0 && lowest_own >= inherited_through_;
+    ByName after = advanced(before, std::move(own), inherited_through_);
+    const PositionChanges changes(before, after);
+    const bool has_changed = !changes.floors.empty() || !changes.owed.empty();
+    const std::int64_t number =
+        has_changed ? std::max<std::int64_t>(checkpoint_, std::stoll(generation)) + 1 : checkpoint_;
+    if (has_changed || is_settled != is_settled_ || ends_inheritance) {
+        context_.transact("recording a checkpoint", [&] {
+            record({context_.pull_id, number, is_settled});
+            if (ends_inheritance) {
+                pg::change("DELETE FROM outbox.inherited_position WHERE source = $1", {source_});
+                pg::call([] { relay::announce_relay_change_at_commit(); });
+            }
+        });
+        context_.await_standby();
+    }
+    checkpoint_ = number;
+    is_settled_ = is_settled;
+    has_owed_events_ = has_owed(after);
+    if (ends_inheritance)
+        inherited_through_ = 0;
+    told_ = std::move(after);
+    return {{"SELECT outbox.save_positions($1, $2, $3, $4, $5)",
+             {generation, std::to_string(seen), std::to_string(number), '{' + changes.floors + '}',
+              '[' + changes.owed + ']'}},
+            changes.frees_events};
+}
+
+} // namespace outbox::pull
