@@ -38,6 +38,7 @@ COPY --from=volume-files /volume /
 FROM ${BASE} AS server
 COPY --from=build /staged /
 RUN bash /usr/share/outbox_relay/packages run /usr/share/outbox_relay/depends
+COPY python/src/outbox_relay /usr/share/outbox_relay/python/outbox_relay
 COPY container/bin /usr/local/bin/
 # This folder comes first in PATH. Alpine's /usr/local/bin has the real programs.
 COPY container/wrappers /usr/local/sbin/

@@ -41,6 +41,7 @@ class Debian(NamedTuple):
     major: int
 
     has_build_tools = False
+    has_python = True
     mounts = ()         # for builds
     list_libraries = "ldd"
     not_listable = frozenset()
@@ -58,6 +59,7 @@ class Alpine:
     name, major = "alpine", int(build.major_version())
     server = build.directory().parent / f"musl-{major}"
     has_build_tools = True      # because its apk installs only libraries
+    has_python = False
     mounts = (f"--volume={server}:{server}",)
     list_libraries = "/lib/ld-musl-*.so.1 --list"
     not_listable = frozenset({"outbox_relay.so"})       # musl also looks for the symbols that it takes from the server

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from harness import build, processes
+from harness import build, processes, sql_edition
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(0)     # the first test on each release also builds the images
@@ -120,6 +120,33 @@ def test_init_scripts_can_preload_libraries_and_no_broker_is_needed(container):
     assert container.execute("SHOW shared_preload_libraries") == "auto_explain,outbox_relay"
 
 
+def test_a_second_server_starts_from_the_manual_s_file_and_follows_its_changes(container, release, make_server, receiver):
+    def start(text, run=container.start):
+        file.write_text(text)
+        file.chmod(0o400)       # only root can read it
+        return run("-c", "outbox_relay.webhook_allowed_networks=127.0.0.1", OUTBOX_RELAY_CONFIG="/run/secrets/outbox.yaml",
+                   **sql_edition.FILE_VARIABLES)
+
+    if not release.has_python:
+        pytest.skip("the stand-in cannot install Python")
+    source = sql_edition.install(sql_edition.stock_server(make_server))
+    sql_edition.add_puller(source)
+    source.execute("SELECT outbox.emit('first', '{}')")
+    file, text = container.secrets / "outbox.yaml", sql_edition.file_of_manual(source.port, receiver.url)
+    start(text)
+    assert receiver.wait(1)[0].json["event_type"] == "first"
+    container.execute(f"SELECT outbox.create_webhook('customer', '{receiver.url}/customer')")
+    container.stop()
+    assert container.process.returncode == 0
+
+    assert start(text.replace("secret:", "secert:"), container.run) == 1 and "secert" in container.log.read_text()
+    start(text.replace("crm:", "erp:").replace("/hooks", "/erp"))
+    wait_until(lambda: container.execute("SELECT array_agg(name ORDER BY name) FROM outbox.webhooks") == ["customer", "erp"])
+    source.execute("SELECT outbox.emit('second', '{}')")
+    assert sorted(request.path for request in receiver.wait(3)[1:]) == ["/customer", "/erp"]
+    assert "hunter2" not in container.log.read_text()
+
+
 def test_an_invalid_url_is_reported_without_its_password(container):
     container.start(OUTBOX_RELAY_AMQP_URL=f"amqp://relay:{SECRET}\\'@127.0.0.1:port\\")
     assert 'invalid value for parameter "outbox_relay.amqp_url"' in container.log.read_text()
@@ -129,8 +156,8 @@ def test_an_invalid_url_is_reported_without_its_password(container):
 @pytest.mark.parametrize("environment, message", [
     ({"OUTBOX_RELAY_AMQP_URL": SECRET, "OUTBOX_RELAY_AMQP_URL_FILE": "/run/secrets/lines"}, "set only one"),
     ({"OUTBOX_RELAY_AMQP_URL_FILE": SECRET}, "does not name a readable file"),
-    ({"OUTBOX_RELAY_AMQP_URL_FILE": "/run/secrets/empty"}, "is empty"),
-    ({"OUTBOX_RELAY_AMQP_URL_FILE": "/run/secrets/lines"}, "single line")], ids=["both", "missing", "empty", "lines"])
+    ({"OUTBOX_RELAY_AMQP_URL_FILE": "/run/secrets/empty"}, "is empty"), ({"OUTBOX_RELAY_CONFIG": "/run/secrets"}, "readable file"),
+    ({"OUTBOX_RELAY_AMQP_URL_FILE": "/run/secrets/lines"}, "single line")], ids=["both", "missing", "empty", "folder", "lines"])
 def test_a_wrong_variable_stops_the_container(container, environment, message):
     (container.secrets / "empty").touch()
     (container.secrets / "lines").write_text(f"relay\n{SECRET}\n")

@@ -87,6 +87,21 @@ def test_a_plan_warns_of_events_that_have_not_reached_a_pruned_webhook(command, 
     assert "discards its share of the 1 events" in command.error("config", "plan", file, "--prune", code=0)
 
 
+def test_remember_drops_only_what_the_file_has_lost(command, resting, file, tmp_path):
+    def apply(text, code=0):
+        file.write_text(text)
+        command.error("config", "apply", file, "--remember", tmp_path / "applied", code=code)
+        return resting.execute("SELECT name, url FROM outbox.webhook ORDER BY name")
+
+    resting.execute("SELECT outbox.create_webhook('customer', 'http://127.0.0.1:1')")
+    customer = ("customer", "http://127.0.0.1:1")
+    both = apply("webhooks: {a: {url: 'http://127.0.0.1:2'}, b: {url: 'http://127.0.0.1:3'}}\nschemas: {t: {type: object}}")
+    assert len(both) == 3 and apply("webhooks: {customer: {url: ftp}}", code=1) == apply("", code=1) == both
+    assert apply("webhooks: {a: {url: 'http://127.0.0.1:4'}}") == [("a", "http://127.0.0.1:4"), customer]
+    assert resting.value("SELECT outbox.export_config() -> 'schemas'") == {}
+    assert apply("schemas: {}") == [customer]
+
+
 def test_apply_gives_up_behind_an_open_transaction(command, resting, file):
     resting.execute("SELECT outbox.create_webhook('a', 'http://127.0.0.1:1')")
     file.write_text("webhooks: {a: {url: 'http://127.0.0.1:2'}}")

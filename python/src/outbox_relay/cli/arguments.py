@@ -80,7 +80,10 @@ def add_config(commands: Any) -> None:
     export.add_argument("--secrets", action="store_true", help="include URLs, headers and secrets")
     plan = add_client(steps, "plan", "show what a file would change", "config")
     plan.add_argument("--exit-code", action="store_true", help="exit with 6 if there are changes")
-    for step in (plan, add_client(steps, "apply", "make the database match a file", "config")):
+    plan.set_defaults(remember=None)
+    apply = add_client(steps, "apply", "make the database match a file", "config")
+    apply.add_argument("--remember", metavar="PATH", help="keep the file's names there, and drop those that it has lost since")
+    for step in (plan, apply):
         step.add_argument("file", help="YAML or JSON, with ${NAME} for an environment variable; - is the standard input")
         step.add_argument("--prune", action="store_true", help="drop what the file's sections lack, with its undelivered events")
         add_lock_timeout(step)

@@ -4,7 +4,7 @@ import json
 from argparse import Namespace
 
 from outbox_relay.admin.session import Row
-from outbox_relay.cli.config import files, yaml_format
+from outbox_relay.cli.config import files, remembered, yaml_format
 from outbox_relay.cli.config.document import Document, Mistake, escape_variables
 from outbox_relay.cli.database import Server, limited_lock_waits, query, transaction
 from outbox_relay.cli.exits import Exit, Failure
@@ -66,7 +66,11 @@ def apply(options: Namespace, dry_run: bool) -> Exit:
         config = to_json(document.content)
         with limited_lock_waits(connection, options.lock_timeout):
             changes = query(connection, APPLY, config=config, dry_run=dry_run, prune=options.prune)
+            if options.remember:
+                changes += remembered.drop_removed(connection, config, options.remember)
         kept = query(connection, KEPT, config=config)
+    if options.remember:
+        remembered.save(document.content, options.remember)
     print_rows(changes, options.json)
     warn_of_kept(kept, changes)
     if not changes:
