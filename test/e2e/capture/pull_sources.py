@@ -1,7 +1,9 @@
 """What a pull does to its source: for an application's own table, and for the SQL edition's."""
 
+import threading
 import time
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
 from types import SimpleNamespace
 
 import psycopg
@@ -70,20 +72,36 @@ def test_a_crash_of_the_source_behind_a_pooler_discards_the_rows_that_were_read(
     assert len(sources.payloads(pg)) == source.value("SELECT count(*) FROM changes")
 
 
-def test_pg_repack_and_a_poolers_pause_do_not_wait_for_the_pull(pg, source, kind, note):
-    with pgbouncer(source, kind.user, pool_size=3, password=sources.PASSWORD) as port:
+@contextmanager
+def writing(source, statement):
+    def write():
+        with source.connect() as session:
+            while not done.wait(0.005):
+                session.execute(statement)
+
+    done = threading.Event()
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            done.set()
+    writer.result()
+
+
+def test_pg_repack_and_a_poolers_pause_do_not_wait_for_a_busy_pull(pg, source, kind, note):
+    with pgbouncer(source, kind.user, pool_size=3, password=sources.PASSWORD) as port, ExitStack() as stack:
         kind.start(port)
-        source.execute(kind.write)
-        handlers.wait_calls(pg, 1)
+        stack.enter_context(writing(source, kind.write))
+        wait_pull(pg, "pulled > 20")
         began = time.monotonic()
         admin = psycopg.connect(f"host=127.0.0.1 port={port} dbname=pgbouncer user={kind.user} password={sources.PASSWORD}",
                                 autocommit=True, cursor_factory=psycopg.ClientCursor)
         with closing(admin):
             admin.execute("PAUSE")
             paused = time.monotonic()
-            source.execute(kind.write)
             admin.execute("RESUME")
-        handlers.wait_calls(pg, 2)
+        wait_pull(pg, f"pulled > {pg.value('SELECT pulled FROM outbox.pull_stats()') + 20}")
         wait_pull(pg, "errors = 0", 0)      # a PAUSE that waits for the pull ends only with a timeout of that
         if source.offers("pg_repack"):
             source.execute("CREATE EXTENSION pg_repack")
