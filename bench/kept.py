@@ -44,6 +44,10 @@ class Side:
     def is_drained(self) -> bool:
         return bool(self.source.value(IS_EMPTY))
 
+    def puller_seconds(self) -> float:
+        pids = self.source.execute("SELECT pid FROM pg_stat_activity WHERE usename = 'plane'")
+        return float(sum(processes.cpu_seconds(pid) for pid, in pids))
+
     @contextmanager
     def counting_wal(self, result: list[float], events: int) -> Iterator[None]:
         """That of the application's row, its event, the pull, and the vacuum afterwards."""
@@ -72,16 +76,19 @@ class Side:
         return result
 
     def live(self, consumer: Path) -> list[float]:
-        """The median milliseconds from before the INSERT to the consumer, and WAL bytes per event."""
+        """The median milliseconds from before the INSERT to the consumer, and the puller's microseconds and WAL bytes per event."""
         result: list[float] = []
         sent = []
         with self.counting_wal(result, EVENTS), self.pulling(), consuming(self.broker, consumer, EVENTS) as arrivals:
-            start = time.time() + 1
+            time.sleep(1)
+            start, cpu = time.time(), self.puller_seconds()
             for number in range(EVENTS):
                 time.sleep(max(0.0, start + number / RATE - time.time()))
                 sent.append(time.time())
                 self.source.execute(INSERT, (1,))
+            cpu = self.puller_seconds() - cpu
             result.append(median(arrived / 1000 - began * 1000 for began, arrived in zip(sent, sorted(arrivals().values()))))
+            result.append(cpu * 1e6 / EVENTS)
         return result
 
     def source_cpu(self, rows_at_analyze: int | None, rows: int) -> float:
@@ -91,8 +98,7 @@ class Side:
         self.source.execute(INSERT, (0 if rows_at_analyze is None else rows - rows_at_analyze,))
         with self.pulling():
             wait_until(self.is_drained, 300)
-            pids = self.source.execute("SELECT pid FROM pg_stat_activity WHERE usename = 'plane'")
-            return float(sum(processes.cpu_seconds(pid) for pid, in pids)) * 1e6 / rows
+            return self.puller_seconds() * 1e6 / rows
 
 
 @contextmanager
@@ -130,7 +136,8 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
         print(f"Pulling the SQL edition; medians of {rounds} alternating rounds\n")
         print(f"| | {release} | Now | Ratio |\n|---|---:|---:|---:|")
         for number, name in enumerate(("Backlog, events/s", "Its WAL at the source, bytes per event",
-                                       f"Median latency at {RATE} events/s, ms", "Its WAL at the source, bytes per event")):
+                                       f"Median latency at {RATE} events/s, ms", "Its CPU time at the source, µs per event",
+                                       "Its WAL at the source, bytes per event")):
             before, now = (median(pair[each][number] for pair in results) for each in (0, 1))
             print(f"| {name} | {before:,.1f} | {now:,.1f} | {now / before:.2f} |", flush=True)
         print_cpu(released, current)
