@@ -140,6 +140,7 @@ void Positions::confirm(SourceSession &session, std::int64_t seen, std::int64_t 
           FROM outbox.installation
          WHERE pull_id = $1 AND (confirmed_start, confirmed_log, checkpoint) IS DISTINCT FROM (pg_postmaster_start_time(), log_id, $2)
         RETURNING pull_id)sql");
+    told_checkpoint_ = checkpoint;
     const bool is_behind = checkpoint > checkpoint_;
     const ByName *positions = is_behind || (seen == 0 && checkpoint > 0) ? &told(session) : nullptr;
     context_.transact("taking over the positions of the destinations", [&] {
@@ -299,9 +300,9 @@ Positions::Checkpoint Positions::prepare_checkpoint(SourceSession &session, cons
     if (ends_inheritance)
         inherited_through_ = 0;
     told_ = std::move(after);
-    return {{"SELECT outbox.save_positions($1, $2, $3, $4, $5)",
-             {generation, std::to_string(seen), std::to_string(number), '{' + changes.floors + '}',
-              '[' + changes.owed + ']'}},
+    return {{"SELECT outbox.save_positions($1, $2, $3, $4, $5, $6)",
+             {generation, std::to_string(seen), std::to_string(std::exchange(told_checkpoint_, number)),
+              std::to_string(number), '{' + changes.floors + '}', '[' + changes.owed + ']'}},
             changes.frees_events};
 }
 

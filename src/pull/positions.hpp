@@ -68,7 +68,8 @@ class Positions {
     const PullContext &context_;
     std::string source_;
     std::optional<ByName> told_;
-    std::int64_t checkpoint_ = 0;
+    std::int64_t told_checkpoint_ = 0;
+    std::int64_t checkpoint_ = 0;        // the last that is recorded here
     std::int64_t inherited_through_ = 0; // 0: every destination has passed what was inherited
     bool was_attached_ = false;          // before this time, and to the same source
     bool is_settled_ = false;

@@ -120,23 +120,25 @@ void SourceSession::connect(const transport::SqlConnection::Target &target)
 }
 
 // Behind a pooler, the connection can outlive a crash of the source, which may have taken back rows that were read.
-void SourceSession::begin(std::vector<Statement> statements)
+void SourceSession::begin(std::vector<Statement> statements, Setup setup)
 {
     const auto compare_start = [this](Row start) {
         if (!start_.empty() && start != start_)
             throw SourceError("the source has restarted");
         start_ = std::move(start);
     };
-    statements.insert(statements.begin(), {{"BEGIN ISOLATION LEVEL READ COMMITTED"}, {configure, {}, compare_start}});
+    if (setup == Setup::settings)
+        statements.insert(statements.begin(), {configure, {}, compare_start});
+    statements.insert(statements.begin(), {"BEGIN ISOLATION LEVEL READ COMMITTED"});
     exchange(std::move(statements));
 }
 
-void SourceSession::run(std::vector<Statement> statements)
+void SourceSession::run(std::vector<Statement> statements, Setup setup)
 {
     statements.push_back({"COMMIT"});
     std::exception_ptr failure; // the server must not be called inside a catch block
     try {
-        return begin(std::move(statements));
+        return begin(std::move(statements), setup);
     } catch (const UnreadableValue &) {
         failure = std::current_exception();
     }

@@ -51,11 +51,13 @@ class SourceSession {
 
     // All throw SourceError, pg::Error, and what `attend` throws. A credentials_command that fails is an OptionError.
     SourceSession(const SourceLogin &login, Attend attend);
-    // Runs the statements in a transaction of their own.
-    void run(std::vector<Statement> statements);
+    // Runs the statements in a transaction of their own. Those that take `nothing` must work with any settings, and
+    // after a restart of the source.
+    enum class Setup : std::uint8_t { settings, nothing };
+    void run(std::vector<Statement> statements, Setup setup = Setup::settings);
     std::vector<Row> select(const std::string &statement, const std::vector<std::string> &arguments = {});
     // Starts a transaction with the statements, and leaves it open.
-    void begin(std::vector<Statement> statements);
+    void begin(std::vector<Statement> statements, Setup setup = Setup::settings);
     // Continues or ends that transaction.
     void exchange(std::vector<Statement> statements);
 

@@ -4,6 +4,8 @@
 #include "pg/jsonb_size.hpp"
 #include "pg/typed_query.hpp"
 
+#include <cmath>
+
 namespace outbox::pull {
 
 namespace {
@@ -341,22 +343,20 @@ try {
     const std::optional<std::int64_t> start = begin_search(std::chrono::steady_clock::now());
     Batch batch;
     std::size_t bytes = 0;
-    const auto take_time = [&](const SourceSession::Row &values) {
-        if (batch.rows.empty())
-            batch.search_time = std::chrono::microseconds(std::stoll(values.back().value()));
-    };
     const auto take_row = [&](SourceSession::Row values) {
-        take_time(values);
-        bytes += bytes_of(batch.rows.emplace_back(row_of(std::move(values))));
+        if (batch.rows.empty())
+            batch.search_time = std::chrono::microseconds(std::llround(std::stod(values.back().value()) * 1e6));
+        if (values.at(ColumnMap::field_count)) // its pull_order
+            bytes += bytes_of(batch.rows.emplace_back(row_of(std::move(values))));
     };
     session_.run(
         {{"SELECT " + select_list(true) +
-              ", pull_order, 0, id, (date_part('epoch', pulled_at - now()) * 1000000)::bigint"
+              ", pull_order, 0, id, EXTRACT(epoch FROM pulled_at OPERATOR(pg_catalog.-) pg_catalog.now())"
               " FROM outbox.pull_events($1, $2, $3, $4, $5, $6) AS source",
           {generation, std::to_string(seen), std::to_string(start.value_or(INT64_MIN)), std::to_string(rows_that_fit_),
            std::to_string(max_batch_bytes), std::to_string(plan_.max_row_bytes)},
-          take_row},
-         {select_elapsed_microseconds, {}, take_time}});
+          take_row}},
+        SourceSession::Setup::nothing);
     batch.is_all = batch.rows.size() < rows_that_fit_ && bytes < max_batch_bytes / 2;
     rows_that_fit_ = next_batch_size(rows_that_fit_, batch.rows.size(), bytes);
     if (!start || confirm_start())

@@ -256,6 +256,29 @@ def test_a_crash_needs_no_resume_and_only_a_start_waits_for_the_source(source, s
     wait_until(lambda: got(receiver, "crm")[-1] == 3)
 
 
+def test_a_checkpoint_that_the_source_has_lost_is_made_again(source, set_up, receiver):
+    """Behind a pooler, the connection outlives the crash."""
+    receiver.answer = lambda request: 503 if request.json["payload"]["n"] == 1 else 200
+    set_up("crm")
+    emit(source, 1)
+    wait_lacking(source, crm=[1])
+    wait_until(lambda: source.execute("TABLE outbox.sql_edition_owed"))
+    source.execute("""SELECT outbox.lock_lease(generation) FROM outbox.sql_edition_lease;
+                      DELETE FROM outbox.sql_edition_owed; DELETE FROM outbox.sql_edition_floor;
+                      UPDATE outbox.sql_edition_lease SET checkpoint = 0""")
+    emit(source, 2)
+    wait_lacking(source, crm=[1])
+
+
+def test_the_settings_of_the_pullers_role_change_no_event(source, set_up, receiver):
+    source.execute("""ALTER ROLE relay SET DateStyle = 'SQL, DMY'; ALTER ROLE relay SET TimeZone = 'Asia/Kolkata';
+                      ALTER ROLE relay SET default_transaction_isolation = serializable; ALTER ROLE relay SET search_path = public""")
+    source.execute("SELECT outbox.emit('t', '{}'); UPDATE outbox.sql_edition_event SET created_at = '2026-02-03 04:05:06Z'")
+    pg = set_up("crm")
+    receiver.wait(1)
+    assert pg.value("SELECT created_at = '2026-02-03 04:05:06Z' FROM outbox.event")
+
+
 def test_a_backfill_at_the_source_goes_to_one_destination(source, set_up, receiver):
     def backfill(**options):
         return roles.run(source, "ann", "SELECT outbox.backfill('t', %s)", (json.dumps(options),))

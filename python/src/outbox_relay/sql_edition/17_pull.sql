@@ -91,15 +91,19 @@ BEGIN
     RETURN lease;
 END $$;
 
--- Returns the next events, with their numbers and the time at which each was found. "seen" is the highest number that the
--- caller has stored.
+-- Returns the next events, with their numbers and the time at which each was found. If there is none, one row has only that time.
+-- "seen" is the highest number that the caller has stored.
 --
 -- The numbers start at the clock's microseconds. A counter would repeat them after a failover or a restore of this database,
 -- and a puller would skip events that it has not seen. An event that may be too large is left to outbox.open_pull().
+--
+-- Most calls find nothing, and a statement that set up the transaction would double their cost. So this function has all the
+-- settings that it needs. Without tcp_user_timeout, a puller that vanished during the reply would keep the lease locked.
 CREATE OR REPLACE FUNCTION outbox.pull_events(held bigint, seen bigint, start bigint, max_rows int, max_bytes bigint,
                                               max_event_bytes bigint)
     RETURNS SETOF outbox.sql_edition_kept LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-    SET plan_cache_mode = force_generic_plan AS $$
+    SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off
+    SET enable_mergejoin = off SET jit = off SET max_parallel_workers_per_gather = 0 SET lock_timeout = '5s' AS $$
 DECLARE
     lease outbox.sql_edition_lease := outbox.lock_lease(held);
     base CONSTANT bigint := greatest(seen, outbox.clock_number());
@@ -116,10 +120,9 @@ BEGIN
     END IF;
     FOR e IN SELECT 0, clock_timestamp(), * FROM outbox.unpulled_events(start, lease.pulled_ids, max_rows) LIMIT max_rows LOOP
         size := CASE WHEN pg_column_size(e.payload) > max_event_bytes THEN max_event_bytes + 1
-                     ELSE octet_length(e.payload::text)::bigint
-                          + octet_length(concat(e.event_id, e.event_type, e.entity_type, e.entity_id, e.ordering_key, e.workspace_id,
-                                                e.project_id, e.initiator_id, e.initiator_type, e.schema_version, e.headers,
-                                                e.created_at, e.transaction_id)) END;
+                     ELSE 100::bigint + octet_length(e.payload::text)
+                          + octet_length(concat(e.event_type, e.entity_type, e.entity_id, e.ordering_key, e.workspace_id, e.project_id,
+                                                e.initiator_id, e.initiator_type, e.schema_version, e.headers)) END;
         IF size > max_event_bytes THEN
             RAISE program_limit_exceeded USING MESSAGE = 'an event is too large for a batch, so the puller will read it separately';
         END IF;
@@ -130,7 +133,13 @@ BEGIN
         max_bytes := max_bytes - size;
         EXIT WHEN max_bytes <= 0;
     END LOOP;
-    ignored := CASE WHEN ids <> '{}' THEN outbox.add_batch(lease, base, ids, hashes) END;
+    IF FOUND THEN
+        ignored := outbox.add_batch(lease, base, ids, hashes) || set_config('DateStyle', 'ISO', true)
+                   || set_config('tcp_user_timeout', '30s', true);
+    ELSE
+        e.pulled_at := clock_timestamp();
+        RETURN NEXT e;
+    END IF;
 END $$;
 
 -- Precedes the other calls of each connection. Afterwards, the events that were numbered after "seen" are kept ones, which the
@@ -163,13 +172,18 @@ END $$;
 
 -- Changes the positions, and closes the batches that are delivered or have had their time. "floors" has a floor by destination,
 -- and "owed" has rows of that table. A null floor or state removes the row.
-CREATE OR REPLACE FUNCTION outbox.save_positions(held bigint, seen bigint, checkpoint bigint, floors jsonb, owed jsonb) RETURNS void
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+--
+-- The commit is not synchronous. If a crash has taken back the "previous" checkpoint, these changes would leave out its events.
+CREATE OR REPLACE FUNCTION outbox.save_positions(held bigint, seen bigint, previous bigint, checkpoint bigint, floors jsonb, owed jsonb)
+    RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     lease outbox.sql_edition_lease := outbox.lock_lease(held);
     delivered bigint;
     upto bigint;
 BEGIN
+    IF lease.checkpoint <> previous THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = 'the last checkpoint was lost';
+    END IF;
     WITH changes AS (SELECT key, value::bigint FROM jsonb_each_text(floors)),
          removed AS (DELETE FROM outbox.sql_edition_floor WHERE destination = ANY (ARRAY(SELECT key FROM changes WHERE value IS NULL)))
     INSERT INTO outbox.sql_edition_floor SELECT * FROM changes WHERE value IS NOT NULL
