@@ -132,4 +132,4 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.unpack_carried_events IS
-    'Internal. Trigger function of outbox.relay. Moves the rows of outbox.carried_event into the log.';
+    'Internal. Trigger function of outbox.relay and outbox.pull. Moves the rows of outbox.carried_event into the log.';

@@ -144,6 +144,7 @@ CREATE TABLE outbox.inherited_position (
     destination_id bigint NOT NULL,
     floor          bigint,
     through        bigint,
+    expired_id     bigint,
     event_id       uuid,
     state          text
 );

@@ -12,7 +12,8 @@ namespace outbox::log {
 // On the event of a TRUNCATE that has left other tables of its entity type alone.
 inline constexpr const char *partial_header = "outbox-partial";
 
-// On an event that the SQL edition keeps: the ID of that source and the event's pull_order there, as in "1f2e3d4c:17".
+// On an event that the SQL edition keeps: the IDs of that source and its pull, and its pull_order, as in
+// "1f2e3d4c-2:17".
 inline constexpr const char *pulled_header = "outbox-pulled";
 
 // On the event of a row whose tenant has changed: "workspace", "project" or "both". Its previous_attributes and its

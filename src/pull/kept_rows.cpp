@@ -42,8 +42,9 @@ void KeptRows::open(SourceTable &source, const SourceLease &lease)
     if (generation_ == lease.generation())
         return;
     close();
-    const std::int64_t recorded = positions_.attach(lease.source());
-    if (std::exchange(source_, lease.source()) != lease.source())
+    const std::string id = lease.source() + '-' + std::to_string(context_.pull_id);
+    const std::int64_t recorded = positions_.attach(id);
+    if (std::exchange(source_, id) != id)
         numbers_ = {.seen = recorded, .recorded = recorded};
     numbers_.released = 0;
     generation_ = lease.generation();
@@ -102,6 +103,14 @@ SourceTable::Batch KeptRows::read(SourceTable &source)
         catch_up(source, SourceTable::max_rows);
     }
     return kept_ ? read_kept() : SourceTable::Batch{};
+}
+
+Appended KeptRows::append(const std::string &name, std::span<const SourceRow> rows)
+{
+    positions_.forget_renumbered(rows);
+    Appended appended = append_rows({context_.pull_id, name, context_.plan, source_}, rows);
+    positions_.note_appended(rows);
+    return appended;
 }
 
 // The last numbers can belong to rows that are gone.

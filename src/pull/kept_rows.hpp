@@ -14,6 +14,7 @@
 #pragma once
 
 #include "pull/positions.hpp"
+#include "pull/pulled_rows.hpp"
 #include "pull/source_lease.hpp"
 
 namespace outbox::pull {
@@ -29,7 +30,7 @@ class KeptRows {
     // The next rows to store. The key of each is its pull_order.
     SourceTable::Batch read(SourceTable &source);
     // Inside the transaction that stores them, and after its commit.
-    void note_appended(std::span<const SourceRow> rows) { positions_.note_appended(rows); }
+    Appended append(const std::string &name, std::span<const SourceRow> rows);
     void note_stored(std::span<const SourceRow> rows) { numbers_.seen = std::stoll(rows.back().key.front()); }
     // Makes a checkpoint if one is due, and deletes some rows that are no longer needed. Returns whether there are
     // more.
@@ -45,7 +46,6 @@ class KeptRows {
     // Whether the source may still have rows that this server has stored.
     bool has_rows() const { return has_rows_; }
     std::int64_t seen() const { return numbers_.seen; }
-    const std::string &source() const { return source_; }
 
   private:
     using Clock = std::chrono::steady_clock;

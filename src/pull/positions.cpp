@@ -68,6 +68,29 @@ ByName advanced(const ByName &told, ByName own, std::int64_t inherited_through)
     return own;
 }
 
+// A row that was unreadable may have none.
+std::vector<std::string> event_ids_of(std::span<const SourceRow> rows)
+{
+    std::vector<std::string> event_ids;
+    event_ids.reserve(rows.size());
+    for (const SourceRow &row : rows)
+        event_ids.push_back(row.fields[ColumnMap::event_id].value_or("00000000-0000-0000-0000-000000000000"));
+    return event_ids;
+}
+
+// Each row has a relay, if any, whether the event was skipped there, and its id in the log.
+void give_up(const std::vector<std::tuple<std::optional<int>, bool, std::int64_t>> &rows)
+{
+    std::map<std::pair<int, relay::Reason>, std::vector<log::EventId>> dead;
+    for (const auto &[relay_id, is_skipped, id] : rows)
+        if (relay_id)
+            dead[{*relay_id, is_skipped ? relay::Reason::skipped : relay::Reason::refused}].push_back({id});
+    for (const auto &[kind, ids] : dead) {
+        relay::wait_for_parked(kind.first); // outbox.drop_relay() would leave these rows behind
+        relay::give_up_in_log(kind.first, ids, kind.second, relay::inherited_error);
+    }
+}
+
 // The arguments of outbox.save_positions().
 struct PositionChanges {
     std::string floors;
@@ -142,20 +165,18 @@ void Positions::confirm(SourceSession &session, std::int64_t seen, std::int64_t 
         RETURNING pull_id)sql");
     told_checkpoint_ = checkpoint;
     const bool is_behind = checkpoint > checkpoint_;
-    const ByName *positions = is_behind || (seen == 0 && checkpoint > 0) ? &told(session) : nullptr;
-    context_.transact("taking over the positions of the destinations", [&] {
-        if (positions != nullptr)
-            inherit(*positions, last_order);
+    has_returned_ |= is_behind && was_attached_;
+    if (is_behind || (seen == 0 && checkpoint > 0))
+        inherit(told(session), last_order);
+    context_.transact("confirming the pull's source", [&] {
         if (is_behind && was_attached_)
             pg::change("UPDATE outbox.pull_source SET gap_found_at = clock_timestamp()"
                        " WHERE pull_id = $1 AND EXISTS (SELECT FROM outbox.relay WHERE options ? 'handler')",
                        {context_.pull_id});
-        if (!confirm_source({context_.pull_id, std::max(checkpoint, checkpoint_)}).empty() || positions != nullptr)
+        if (!confirm_source({context_.pull_id, std::max(checkpoint, checkpoint_)}).empty())
             pg::call([] { relay::announce_relay_change_at_commit(); });
     });
     checkpoint_ = std::max(checkpoint, checkpoint_);
-    if (positions != nullptr)
-        inherited_through_ = last_order;
 }
 
 void Positions::revoke()
@@ -191,7 +212,22 @@ const ByName &Positions::told(SourceSession &session)
     return told_.emplace(std::move(positions));
 }
 
+// If it is interrupted, it starts again, because the source is not confirmed yet.
 void Positions::inherit(const ByName &positions, std::int64_t through)
+{
+    context_.transact("taking over the positions of the destinations", [&] {
+        store_inherited(positions, through);
+        pg::select<pg::Value>("SELECT outbox.settle_inherited($1, $2)", {source_, relay::inherited_error});
+        give_up_dead(std::nullopt);
+        pg::call([] { relay::announce_relay_change_at_commit(); });
+    });
+    inherited_through_ = through;
+    for (std::optional<std::int64_t> after = 0; after; context_.attend())
+        context_.transact("making dead letters of expired events", [&] { after = give_up_expired(*after); });
+}
+
+// An event's id is the time at which it was stored.
+void Positions::store_inherited(const ByName &positions, std::int64_t through) const
 {
     std::vector<std::string> names{""};
     std::vector<std::optional<std::int64_t>> floors{floor_in(positions, "")};
@@ -213,28 +249,56 @@ void Positions::inherit(const ByName &positions, std::int64_t through)
     pg::change("DELETE FROM outbox.inherited_position WHERE source = $1", {source_});
     pg::change(R"sql(
         INSERT INTO outbox.inherited_position
-        SELECT $1, destination_id, floor, CASE WHEN name = '' AND floor IS NOT NULL THEN $2 END, event_id, state
-          FROM unnest($3, $4, $5::uuid[], $6) AS p (name, floor, event_id, state) JOIN outbox.names_at_source() USING (name))sql",
-               {source_, through, names, floors, event_ids, states});
-    pg::select<pg::Value>("SELECT outbox.settle_inherited($1, $2)", {source_, relay::inherited_error});
-    give_up_dead(std::nullopt);
+        SELECT $1, destination_id, floor, CASE WHEN is_default THEN $2 END,
+               CASE WHEN is_default THEN (extract(epoch FROM clock_timestamp()) - $3) * 1000000 END, event_id, state
+          FROM unnest($4, $5, $6::uuid[], $7) AS p (name, floor, event_id, state) JOIN outbox.names_at_source() USING (name),
+               LATERAL (SELECT name = '' AND floor IS NOT NULL) AS d (is_default))sql",
+               {source_, through, context_.plan.keep_for.count(), names, floors, event_ids, states});
 }
 
 // Gives the relays their inherited dead letters, of these events or of all that are in the log.
 void Positions::give_up_dead(const std::optional<std::vector<std::string>> &event_ids) const
 {
-    std::map<std::pair<int, relay::Reason>, std::vector<log::EventId>> dead;
-    for (const auto &[relay_id, is_skipped, id] : pg::select<int, bool, std::int64_t>(
-             R"sql(
-            SELECT relay_id, state = 'skipped', e.id
-              FROM outbox.inherited_position JOIN outbox.relay ON relay_id = destination_id JOIN outbox.emitted AS e USING (event_id)
-             WHERE source = $1 AND state <> 'pending' AND ($2 OR event_id = ANY ($3::uuid[])) ORDER BY e.id)sql",
-             {source_, !event_ids, event_ids.value_or(std::vector<std::string>())}))
-        dead[{relay_id, is_skipped ? relay::Reason::skipped : relay::Reason::refused}].push_back({id});
-    for (const auto &[kind, ids] : dead) {
-        relay::wait_for_parked(kind.first); // outbox.drop_relay() would leave these rows behind
-        relay::give_up_in_log(kind.first, ids, kind.second, relay::inherited_error);
-    }
+    give_up(pg::select<std::optional<int>, bool, std::int64_t>(
+        R"sql(
+        SELECT relay_id, state = 'skipped', e.id
+          FROM outbox.inherited_position JOIN outbox.relay ON relay_id = destination_id JOIN outbox.emitted AS e USING (event_id)
+         WHERE source = $1 AND state <> 'pending' AND ($2 OR event_id = ANY ($3::uuid[])) ORDER BY e.id)sql",
+        {source_, !event_ids, event_ids.value_or(std::vector<std::string>())}));
+}
+
+// The other server's floors have passed events that it never saw, and this one may have their only copy. They are too
+// old to be sent without a decision. Returns the last id that it has looked at, or nothing at the end.
+std::optional<std::int64_t> Positions::give_up_expired(std::int64_t after) const
+{
+    const auto rows = pg::select<std::optional<int>, bool, std::int64_t>(
+        R"sql(
+        SELECT r.relay_id, false, e.id
+          FROM (SELECT * FROM outbox.event
+                 WHERE id > $2 AND id <= (SELECT expired_id FROM outbox.inherited_position WHERE source = $1 AND through IS NOT NULL)
+                 ORDER BY id LIMIT 2000) AS e
+          LEFT JOIN (SELECT relay_id FROM outbox.relay WHERE NOT options ? 'webhooks' AND NOT outbox.is_dormant(relay_id)) AS r
+            ON outbox.inherited_fate($1, r.relay_id, e.id, e.event_id, e.headers) = 'dead'
+         ORDER BY e.id)sql",
+        {source_, after});
+    give_up(rows);
+    return rows.empty() ? std::nullopt : std::optional(std::get<2>(rows.back()));
+}
+
+// A source that went back numbers some events again. If another server has pulled those first, the destinations here
+// pass over the former copies, so the new ones are no duplicates.
+void Positions::forget_renumbered(std::span<const SourceRow> rows) const
+{
+    if (!has_returned_ || inherited_through_ == 0)
+        return;
+    std::vector<std::int64_t> numbers;
+    for (const SourceRow &row : rows)
+        numbers.push_back(std::stoll(row.key.front()));
+    pg::change(R"sql(
+        DELETE FROM outbox.emitted AS m USING unnest($2::uuid[], $3) AS r (event_id, pull_order)
+         WHERE m.event_id = r.event_id
+           AND (SELECT outbox.pull_order_of(headers, $1) FROM outbox.event WHERE id = m.id LIMIT 1) <> r.pull_order)sql",
+               {source_, event_ids_of(rows), numbers});
 }
 
 void Positions::note_appended(std::span<const SourceRow> rows)
@@ -242,13 +306,8 @@ void Positions::note_appended(std::span<const SourceRow> rows)
     static pg::Query<> unsettle("UPDATE outbox.pull_source SET is_settled = false WHERE pull_id = $1");
     if (std::exchange(is_settled_, false)) // after a rollback, attach() reads it again
         unsettle({context_.pull_id});
-    if (std::stoll(rows.front().key.front()) > inherited_through_)
-        return;
-    std::vector<std::string> event_ids;
-    for (const SourceRow &row : rows)
-        if (row.fields[ColumnMap::event_id])
-            event_ids.push_back(*row.fields[ColumnMap::event_id]);
-    give_up_dead(event_ids);
+    if (std::stoll(rows.front().key.front()) <= inherited_through_)
+        give_up_dead(event_ids_of(rows));
 }
 
 ByName Positions::load_own()

@@ -38,7 +38,8 @@ class Positions {
     // The connection has ended, so the source may have lost the last checkpoints.
     void forget_source() { told_.reset(); }
 
-    // Inside the transaction that appends these rows.
+    // Inside the transaction that appends these rows: before that, and after it.
+    void forget_renumbered(std::span<const SourceRow> rows) const;
     void note_appended(std::span<const SourceRow> rows);
 
     struct Checkpoint {
@@ -62,7 +63,9 @@ class Positions {
   private:
     const ByName &told(SourceSession &session);
     void inherit(const ByName &positions, std::int64_t through);
+    void store_inherited(const ByName &positions, std::int64_t through) const;
     void give_up_dead(const std::optional<std::vector<std::string>> &event_ids) const;
+    std::optional<std::int64_t> give_up_expired(std::int64_t after) const;
     ByName load_own();
 
     const PullContext &context_;
@@ -72,6 +75,7 @@ class Positions {
     std::int64_t checkpoint_ = 0;        // the last that is recorded here
     std::int64_t inherited_through_ = 0; // 0: every destination has passed what was inherited
     bool was_attached_ = false;          // before this time, and to the same source
+    bool has_returned_ = false;          // and another server had made checkpoints since
     bool is_settled_ = false;
     bool has_owed_events_ = false;
     bool is_revoked_ = false;

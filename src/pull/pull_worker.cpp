@@ -491,9 +491,8 @@ bool PullWorker::store(const std::vector<SourceRow> &rows)
 {
     Appended appended;
     with_pull("appending pulled rows", [&] {
-        appended = append_rows({identity_.relay_id, identity_.relay_name, plan_, kept_.source()}, rows);
-        if (plan_.keeps_rows())
-            kept_.note_appended(rows);
+        appended = plan_.keeps_rows() ? kept_.append(identity_.relay_name, rows)
+                                      : append_rows({identity_.relay_id, identity_.relay_name, plan_, ""}, rows);
     });
     display_.counts().published += appended.events;
     display_.counts().republished += appended.duplicates;

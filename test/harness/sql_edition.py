@@ -19,7 +19,8 @@ FILE_VARIABLES = {"CRM_SECRET": "whsec_" + 32 * "A", "RELAY_PASSWORD": "hunter2"
 CLAIM_LEASE = """SELECT answer FROM outbox.claim_lease('another', NULL, '{}')"""
 KEEP_EVENTS = """
     WITH moved AS (DELETE FROM outbox.sql_edition_event RETURNING *)
-    INSERT INTO outbox.sql_edition_kept SELECT (SELECT outbox.clock_number()) + row_number() OVER (ORDER BY id), now(), * FROM moved"""
+    INSERT INTO outbox.sql_edition_kept
+    SELECT (SELECT outbox.clock_number()) + row_number() OVER (ORDER BY id), now(), * FROM moved"""
 
 
 def released_script(version):
@@ -116,6 +117,6 @@ def lacking(source, destination):
     return source.execute("""
         SELECT coalesce(state, 'pending'), payload FROM outbox.sql_edition_kept AS k
           LEFT JOIN outbox.sql_edition_owed AS o ON (o.event_id, o.destination) = (k.event_id, %(name)s)
-         WHERE state IS NOT NULL OR pull_order > coalesce((SELECT floor FROM outbox.sql_edition_floor
-                                                            WHERE destination IN (%(name)s, '') ORDER BY destination DESC LIMIT 1), 0)
+         WHERE state IS NOT NULL OR pull_order > coalesce((
+                   SELECT floor FROM outbox.sql_edition_floor WHERE destination IN (%(name)s, '') ORDER BY destination DESC LIMIT 1), 0)
          ORDER BY pull_order""", {"name": destination})

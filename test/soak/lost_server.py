@@ -146,7 +146,8 @@ def ages_of_repeats(stream, losses):
     return ages
 
 
-@pytest.mark.parametrize("rounds, imported", [(1, 20), pytest.param(3, 40_000, marks=[pytest.mark.long, pytest.mark.timeout(3000)])])
+@pytest.mark.parametrize("rounds, imported", [
+    (1, 20), pytest.param(3, 40_000, marks=[pytest.mark.long, pytest.mark.timeout(3000)])])
 def test_each_destination_gets_every_event_and_no_old_one_again(make_server, broker, receiver, tmp_path, note, rounds, imported):
     def new_server():
         return make_server(outbox_relay__amqp_url=broker.url(), outbox_relay__webhook_allowed_networks="127.0.0.1")

@@ -47,6 +47,10 @@ CREATE OR REPLACE TRIGGER note_filter_change BEFORE UPDATE OF options ON outbox.
 CREATE OR REPLACE TRIGGER unpack_carried_events AFTER UPDATE OF log_id OR DELETE ON outbox.relay
     FOR EACH STATEMENT EXECUTE FUNCTION outbox.unpack_carried_events();
 ALTER TABLE outbox.relay ENABLE ALWAYS TRIGGER unpack_carried_events;
+-- A pull tells its source what is undelivered, and takes over what another server has delivered.
+CREATE OR REPLACE TRIGGER unpack_carried_events AFTER UPDATE OF log_id ON outbox.pull
+    FOR EACH STATEMENT EXECUTE FUNCTION outbox.unpack_carried_events();
+ALTER TABLE outbox.pull ENABLE ALWAYS TRIGGER unpack_carried_events;
 
 DO $$
 BEGIN

@@ -103,7 +103,7 @@ CREATE TABLE outbox.carried_event (
     created_at     timestamptz NOT NULL
 );
 COMMENT ON TABLE outbox.carried_event IS
-    'The undelivered events of a restored dump. They move into the log as soon as any relay is resumed or dropped.';
+    'The undelivered events of a restored dump. They move into the log as soon as a relay or pull is resumed, or a relay is dropped.';
 COMMENT ON COLUMN outbox.carried_event.relay_ids IS 'The relays that had not settled the event.';
 
 CREATE TABLE outbox.undelivered (

@@ -54,6 +54,7 @@ CREATE TABLE outbox.pull_source (
     gap_found_at    timestamptz
 );
 COMMENT ON TABLE outbox.pull_source IS 'Internal. What a pull with kept events last knew of its source.';
+COMMENT ON COLUMN outbox.pull_source.source IS 'Its ID, which a copy of that database has too, and therefore the pull_id.';
 COMMENT ON COLUMN outbox.pull_source.checkpoint IS 'If that of the source is higher, another server has delivered events since.';
 COMMENT ON COLUMN outbox.pull_source.is_settled IS 'No pulled event is pending at any destination.';
 COMMENT ON COLUMN outbox.pull_source.confirmed_start IS
@@ -64,6 +65,7 @@ CREATE TABLE outbox.inherited_position (
     destination_id bigint NOT NULL,
     floor          bigint,
     through        bigint,
+    expired_id     bigint,
     event_id       uuid,
     state          text
 );
@@ -73,6 +75,8 @@ ALTER TABLE outbox.inherited_position REPLICA IDENTITY FULL;
 COMMENT ON TABLE outbox.inherited_position IS
     'Internal. What each destination had got from another second server: a floor, or an event that it is still owed. The '
     'destination 0 stands for all others. Its "through" is the last event that these rows can concern.';
+COMMENT ON COLUMN outbox.inherited_position.expired_id IS
+    'The source may have deleted the events up to this id of the log undelivered, so a floor proves nothing of them.';
 
 CREATE TABLE outbox.pull_problem (
     pull_id    integer REFERENCES outbox.pull ON DELETE CASCADE,

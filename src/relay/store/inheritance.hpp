@@ -12,7 +12,8 @@
 
 namespace outbox::relay {
 
-inline constexpr const char *inherited_error = "it was a dead letter on the former second server";
+inline constexpr const char *inherited_error =
+    "it was a dead letter on the former second server, or may have expired at the source before that one got it";
 
 // Two columns for a query: a pull that must have its lease before anything is delivered, or else "", and the argument
 // of refresh_inheritance().

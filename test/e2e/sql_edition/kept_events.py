@@ -187,7 +187,8 @@ def test_an_id_that_is_used_again_after_a_truncation_is_not_taken_for_a_pulled_o
 def test_many_rollbacks_between_the_events_lose_and_reorder_nothing(source, set_up, receiver):
     set_up()
     source.execute("""DO $$ BEGIN FOR n IN 1 .. 600 LOOP
-                          PERFORM outbox.emit('t', jsonb_build_object('n', n), 'thing', '1'), nextval('outbox.sql_edition_event_id_seq');
+                          PERFORM outbox.emit('t', jsonb_build_object('n', n), 'thing', '1'),
+                                  nextval('outbox.sql_edition_event_id_seq');
                       END LOOP; END $$""")
     assert [request.json["payload"]["n"] for request in receiver.wait(600)] == list(range(1, 601))
     wait_kept(source, [])

@@ -181,6 +181,90 @@ def test_an_old_server_sends_nothing_beside_its_successor_or_after_it(source, se
     wait_until(lambda: problems(old) == {})
 
 
+def test_a_returning_server_keeps_the_only_copy_of_an_expired_event_as_a_dead_letter(source, set_up, receiver):
+    receiver.answer = lambda request: 503
+    old = set_up("crm", "client", keep_for=2)
+    emit(source, 1)
+    old.execute("SELECT outbox.pause_destination('webhook', 'crm')")
+    emit(source, 2)
+    wait_pull(old, "pulled = 2")
+    wait_lacking(source, crm=[], client=[])
+    old.stop()
+    receiver.answer = lambda request: 200
+    successor = set_up("crm", "client")
+    emit(source, 3)
+    assert wait_until(lambda: receive(successor)) == [3]
+    wait_lacking(source, crm=[], client=[])
+    successor.stop()
+    old.start().execute("SELECT outbox.resume_destination('webhook', 'crm')")
+    wait_until(lambda: old.value("SELECT count(*) = 4 FROM outbox.dead_letters WHERE error ~ 'expired'"))
+    assert (got(receiver, "crm"), receive(old)) == ([3], [])
+
+
+def test_a_returning_server_forgets_a_dead_letter_that_its_successor_has_resent(source, set_up, receiver):
+    old = set_up("client")
+    old.execute("SELECT outbox.create_webhook('crm', %s), outbox.pause_destination('webhook', 'crm')", (f"{receiver.url}/crm",))
+    event_id, = emit(source, 1)
+    wait_webhook(old, "crm", "backlog = 1")
+    old.execute("SELECT outbox.skip_event('relay', 'client', %s), outbox.skip_event('webhook', 'crm', %s)", (event_id, event_id))
+    wait_lacking(source, crm=[("skipped", 1)], client=[("skipped", 1)])
+    old.stop()
+    successor = set_up("crm", "client")
+    wait_until(lambda: successor.value("SELECT count(*) = 2 FROM outbox.dead_letters"))
+    assert receive(successor) == []
+    wait_until(lambda: successor.value("SELECT NOT EXISTS (TABLE outbox.inherited_position)") or receive(successor))
+    successor.execute("SELECT outbox.resend(kind, name, event_id) FROM outbox.dead_letters")
+    assert wait_until(lambda: receive(successor)) == [1]
+    wait_lacking(source, crm=[], client=[])
+    successor.stop()
+    old.start()
+    wait_until(lambda: not old.execute("TABLE outbox.dead_letters"))
+
+
+def test_a_returning_server_delivers_an_event_that_a_recovered_source_has_numbered_again(make_server, source, set_up):
+    emit(source, 1)
+    recovered = make_server(shared_preload_libraries="")
+    old = set_up("client", paused="until the source has a lease")
+    source.execute(f"{sql_edition.CLAIM_LEASE}; UPDATE outbox.sql_edition_lease SET beat_at = NULL, puller = 'x'")
+    recovered.base_backup(source)
+    (recovered.data / "standby.signal").unlink()
+
+    def admit(pg):
+        wait_pull(pg, "detail ~ 'allow_puller'")
+        source.execute("SELECT " + pg.value("SELECT substring(detail FROM 'outbox.allow_puller[^)]*[)]') FROM outbox.pull_stats()"))
+        pg.execute("SELECT outbox.retry_now('pull', 'public.app')")
+    old.execute("SELECT outbox.resume_destination('pull', 'public.app')")
+    admit(old)
+    wait_lacking(source, client=[1])
+    old.stop()
+    source.stop()
+    recovered.port = recovered.settings["port"] = source.port
+    source = recovered.start()
+    successor = set_up("client")
+    admit(successor)
+    wait_lacking(source, client=[1])
+    successor.stop()
+    admit(old.start())
+    assert wait_until(lambda: receive(old)) == [1]
+
+
+def test_two_copies_of_a_source_and_local_events_do_not_mix(source, set_up, receiver):
+    receiver.answer = lambda request: 503 if request.json["payload"]["n"] > 7 else 200
+    first = set_up("crm")
+    first.stop()
+    source.psql("-c", "CREATE DATABASE copy TEMPLATE postgres", dbname="template1")
+    copy = pull_entry(source.port)
+    copy["connection"]["dbname"] = "copy"
+    apply_config(first.start(), pulls={"copy": copy})
+    source.execute(EMIT, (8, "8"), dbname="copy")
+    first.execute(EMIT, (9, "9"))
+    emit(source, 1)
+    wait_until(lambda: first.execute("SELECT is_settled FROM outbox.pull_source ORDER BY pull_id") == [(True,), (False,)]
+               and got(receiver, "crm") and source.execute("TABLE outbox.sql_edition_owed", dbname="copy"))
+    assert not source.execute("TABLE outbox.sql_edition_owed")
+    assert first.value("SELECT count(DISTINCT split_part(headers ->> 'outbox-pulled', ':', 1)) FROM outbox.event") == 2
+
+
 def test_a_running_server_stops_sending_when_another_one_has_the_lease(source, set_up, receiver):
     receiver.answer = lambda request: 503
     pg = set_up("crm")
@@ -199,7 +283,7 @@ def test_a_running_server_stops_sending_when_another_one_has_the_lease(source, s
 @pytest.mark.parametrize("kind", ["files", "dump"])
 def test_a_restored_backup_sends_no_old_state_and_reports_what_its_handler_has_missed(source, set_up, new_server, receiver, kind):
     receiver.answer = lambda request: 503
-    pg = set_up("crm", "down", "handler")
+    pg = set_up("crm", "down", "handler", "client")
     pg.execute("INSERT INTO refused VALUES (2)")
     emit(source, 1, 2, key="k")
     wait_lacking(source, crm=[1, 2], down=[1, 2], handler=[2])
@@ -213,7 +297,7 @@ def test_a_restored_backup_sends_no_old_state_and_reports_what_its_handler_has_m
     receiver.answer = lambda request: 503 if request.path.endswith("down") else 200
     pg.execute("TRUNCATE refused; SELECT outbox.retry_now('relay', 'handler'), outbox.retry_now('webhook', 'crm')")
     emit(source, 3, key="k")
-    wait_lacking(source, crm=[], down=[1, 2, 3], handler=[])
+    wait_lacking(source, crm=[], down=[1, 2, 3], handler=[], client=[1, 2, 3])
     lose(pg, source)
     receiver.answer = lambda request: 200
     backup.start()
@@ -221,10 +305,14 @@ def test_a_restored_backup_sends_no_old_state_and_reports_what_its_handler_has_m
         backup.resume_restored()
     else:
         backup.psql("-f", dump)
+        backup.execute("SELECT outbox.resume_destination('pull', 'public.app')")
+        wait_pull(backup, "state = 'idle'")
+        time.sleep(2.5)     # for a checkpoint
         backup.execute("SELECT outbox.resume_destination(kind, name) FROM outbox.destinations WHERE state = 'paused'")
     emit(source, 4, key="k")
     wait_lacking(source, crm=[], down=[], handler=[])
     assert got(receiver, "crm") == got(receiver, "down") == [1, 2, 3, 4] and handled(backup) == [1, 4]
+    assert receive(backup) == [1, 2, 3, 4]
     assert problems(backup)["handlers missed events"] == "failing"
     backup.execute("SELECT " + backup.value("SELECT substring(detail FROM 'outbox.resume.*[)]') FROM outbox.problems()"
                                             " WHERE problem = 'handlers missed events'"))
@@ -285,9 +373,8 @@ def test_a_backfill_at_the_source_goes_to_one_destination(source, set_up, receiv
 
     roles.run(source, "ann", "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); SELECT outbox.track('t')")
     pg = set_up("old", "new", "client")
-    for options, error in ({"webhook": "typo"}, psycopg.errors.UndefinedObject), ({"relay": "new"}, psycopg.errors.UndefinedObject), (
-            {"webhook": "new", "relay": "client"}, psycopg.errors.InvalidParameterValue):
-        with pytest.raises(error):
+    for options in {"webhook": "typo"}, {"relay": "new"}, {"webhook": "new", "relay": "client"}:
+        with pytest.raises(psycopg.Error, match='second server has no|one "relay" or one "webhook"'):
             backfill(**options)
     backfill(webhook="new")
     while backfill(relay="client", where="id = 2", max_rows=1) != [(0,)]:

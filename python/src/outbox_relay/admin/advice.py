@@ -9,7 +9,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "no broker": "Set outbox_relay.amqp_url and reload the server. Dropping the relay instead discards its events.",
         "broker blocks": "Clear the broker's memory or disk alarm, or check the topic's leaders. The relay then continues.",
         "consumers behind": "Fix the consumers of the watched queue, or raise max_depth.",
-        "held": "Fix the error, make room in the full queue, or start the synchronous standby. The relay then continues.",
+        "held": "Fix the error, or what it waits for: a full queue, a synchronous standby or a pull. The relay then continues.",
         "exchange shared": "Give this relay the option exchange. If both databases should share the exchange, name it in each.",
         "no lease": "Wait for three heartbeats. If another server holds the lease, stop that copy of this database.",
         "sender failed": "Nothing is lost. If this lasts, reinstall the extension, and update the client library.",

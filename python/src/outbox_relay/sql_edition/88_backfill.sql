@@ -219,7 +219,7 @@ BEGIN
             HINT = 'Without either, every destination gets the snapshots.';
     ELSIF receivers <> '{}' AND NOT EXISTS (SELECT FROM outbox.sql_edition_destination WHERE name = receivers[1]) THEN
         RAISE undefined_object USING MESSAGE = format('the second server has no %s', left(receivers[1], 200)),
-            HINT = 'Create it there. A running pull with kept events reports it within seconds, in outbox.sql_edition_destination.';
+            HINT = 'A pull with kept events reports a new one within seconds. outbox.sql_edition_destination has the names.';
     END IF;
     PERFORM outbox.fail('invalid_parameter_value', format('unknown option "%s"', key),
                         'The options are "max_rows", "where", "relay" and "webhook".')
