@@ -140,9 +140,9 @@ def test_a_second_server_starts_from_the_manual_s_file_and_follows_its_changes(c
     assert container.process.returncode == 0
 
     assert start(text.replace("secret:", "secert:"), container.run) == 1 and "secert" in container.log.read_text()
+    source.execute("SELECT outbox.emit('second', '{}')")
     start(text.replace("crm:", "erp:").replace("/hooks", "/erp"))
     wait_until(lambda: container.execute("SELECT array_agg(name ORDER BY name) FROM outbox.webhooks") == ["customer", "erp"])
-    source.execute("SELECT outbox.emit('second', '{}')")
     assert sorted(request.path for request in receiver.wait(3)[1:]) == ["/customer", "/erp"]
     assert "hunter2" not in container.log.read_text()
 

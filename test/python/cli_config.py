@@ -99,6 +99,9 @@ def test_remember_drops_only_what_the_file_has_lost(command, resting, file, tmp_
     assert len(both) == 3 and apply("webhooks: {customer: {url: ftp}}", code=1) == apply("", code=1) == both
     assert apply("webhooks: {a: {url: 'http://127.0.0.1:4'}}") == [("a", "http://127.0.0.1:4"), customer]
     assert resting.value("SELECT outbox.export_config() -> 'schemas'") == {}
+    resting.execute("SELECT outbox.emit('t', '{}')")
+    file.write_text("webhooks: {typo: {url: 'http://127.0.0.1:4'}}")
+    assert "renamed to typo" in command.error("config", "apply", file, "--remember", tmp_path / "applied", code=1)
     assert apply("schemas: {}") == [customer]
 
 

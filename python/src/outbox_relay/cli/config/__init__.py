@@ -67,7 +67,7 @@ def apply(options: Namespace, dry_run: bool) -> Exit:
         with limited_lock_waits(connection, options.lock_timeout):
             changes = query(connection, APPLY, config=config, dry_run=dry_run, prune=options.prune)
             if options.remember:
-                changes += remembered.drop_removed(connection, config, options.remember)
+                changes += remembered.drop_removed(connection, config, options.remember, changes)
         kept = query(connection, KEPT, config=config)
     if options.remember:
         remembered.save(document.content, options.remember)
