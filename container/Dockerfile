@@ -6,6 +6,8 @@ ARG BASE=postgres:18
 FROM scratch AS source
 COPY LICENSE Makefile outbox_relay.control /
 COPY sql/extension /sql/extension
+# A file of the extension is a link to this one.
+COPY python/src/outbox_relay/sql_edition/25_secrets.sql /sql/edition/
 COPY sql/updates /sql/updates
 COPY src /src
 

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -33,3 +34,14 @@ def test_the_debian_package_has_this_version_and_its_control_file_is_made_from_t
     assert re.match(rf"outbox-relay \({re.escape(VERSION)}-\d+\) ", text("debian/changelog"))
     for name in ("control", "tests/control"):
         assert text(f"debian/{name}") == text(f"debian/{name}.in").replace("PGVERSION", "15")
+
+
+def test_the_image_is_built_from_sources_whose_links_all_resolve(tmp_path):
+    stage = text("container/Dockerfile").partition("AS source\n")[2].partition("\nFROM")[0]
+    for *names, target in (line.split()[1:] for line in stage.splitlines() if line.startswith("COPY")):
+        folder = tmp_path / target.strip("/")
+        folder.mkdir(parents=True, exist_ok=True)
+        for path in map(TOP.joinpath, names):
+            shutil.copytree(path, folder, symlinks=True, dirs_exist_ok=True) if path.is_dir() else shutil.copy(path, folder)
+    links = [path for path in tmp_path.rglob("*") if path.is_symlink()]
+    assert links and [path.name for path in links if not path.exists()] == []
