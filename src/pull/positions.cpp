@@ -181,19 +181,15 @@ void Positions::confirm(SourceSession &session, std::int64_t seen, std::int64_t 
 
 void Positions::revoke()
 {
-    if (std::exchange(is_revoked_, true))
+    if (is_revoked_)
         return;
-    try {
-        context_.transact("holding the pulled events", [&] {
-            if (pg::change("UPDATE outbox.pull_source SET confirmed_start = NULL"
-                           " WHERE pull_id = $1 AND confirmed_start IS NOT NULL",
-                           {context_.pull_id}) > 0)
-                pg::call([] { relay::announce_relay_change_at_commit(); });
-        });
-    } catch (...) {
-        is_revoked_ = false;
-        throw;
-    }
+    context_.transact("holding the pulled events", [&] {
+        if (pg::change("UPDATE outbox.pull_source SET confirmed_start = NULL"
+                       " WHERE pull_id = $1 AND confirmed_start IS NOT NULL",
+                       {context_.pull_id}) > 0)
+            pg::call([] { relay::announce_relay_change_at_commit(); });
+    });
+    is_revoked_ = true;
 }
 
 const ByName &Positions::told(SourceSession &session)

@@ -118,5 +118,6 @@ def lacking(source, destination):
         SELECT coalesce(state, 'pending'), payload FROM outbox.sql_edition_kept AS k
           LEFT JOIN outbox.sql_edition_owed AS o ON (o.event_id, o.destination) = (k.event_id, %(name)s)
          WHERE state IS NOT NULL OR pull_order > coalesce((
-                   SELECT floor FROM outbox.sql_edition_floor WHERE destination IN (%(name)s, '') ORDER BY destination DESC LIMIT 1), 0)
+                   SELECT floor FROM outbox.sql_edition_floor
+                    WHERE destination IN (%(name)s, '') ORDER BY destination DESC LIMIT 1), 0)
          ORDER BY pull_order""", {"name": destination})

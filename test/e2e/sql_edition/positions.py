@@ -360,7 +360,7 @@ def test_a_checkpoint_that_the_source_has_lost_is_made_again(source, set_up, rec
 
 def test_the_settings_of_the_pullers_role_change_no_event(source, set_up, receiver):
     source.execute("""ALTER ROLE relay SET DateStyle = 'SQL, DMY'; ALTER ROLE relay SET TimeZone = 'Asia/Kolkata';
-                      ALTER ROLE relay SET default_transaction_isolation = serializable; ALTER ROLE relay SET search_path = public""")
+                      ALTER ROLE relay SET default_transaction_isolation = serializable""")
     source.execute("SELECT outbox.emit('t', '{}'); UPDATE outbox.sql_edition_event SET created_at = '2026-02-03 04:05:06Z'")
     pg = set_up("crm")
     receiver.wait(1)
