@@ -238,17 +238,18 @@ void Scheduler::add(Delivery delivery, WallTime now)
     } else if (delivery.event != 0) {
         delivery.page = append_to_list(endpoint, delivery.event);
     }
-    ++(delivery.dead ? state.dead : state.backlog);
-    if (delivery.dead)
+    const bool is_dead = delivery.dead;
+    if (is_dead)
         changes_.deaths.push_back(
             {delivery.webhook, delivery.id, now, relay::inherited_error, delivery.content, delivery.skipped});
-    if (!delivery.dead && may_keep_in_memory(endpoint, delivery, now)) {
+    if (!is_dead && may_keep_in_memory(endpoint, delivery, now)) {
         put(endpoint, endpoint.queue.end(), std::move(delivery));
     } else {
         remove_from_list(delivery);
         spill(std::move(delivery));
         endpoint.note_table_change();
     }
+    ++(is_dead ? state.dead : state.backlog);
     count_arrears(endpoint, 0, now);
     list(endpoint);
 }
