@@ -105,7 +105,7 @@ SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension W
           'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery', 'outbox.schema_history',
           'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred', 'outbox.lost_trigger', 'outbox.scheduled_event',
           'outbox.vacated_name', 'outbox.restore_protection', 'outbox.declared_queue', 'outbox.trusted_owner',
-          'outbox.capture_failure', 'outbox.emitted', 'outbox.carried_event', 'outbox.webhook_overflow'],
+          'outbox.capture_failure', 'outbox.emitted', 'outbox.pull_source', 'outbox.carried_event', 'outbox.webhook_overflow'],
     'a dump carries relays, undelivered, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');
 SELECT sequences_are('outbox', ARRAY['relay_id'], 'no sequence but that of relays: lastval() belongs to the application');
