@@ -130,7 +130,8 @@ class LanePass {
         if (!LaneLocks(relay_, lane_).acquire(known_.needs_keeper))
             return;
         const std::optional<RelayState> state = load_state(relay_.name);
-        if (!state || state->relay != relay_)
+        // A pull that inherits positions makes its dead letters only of events that the lane has not passed.
+        if (!state || state->relay != relay_ || relay_.awaits_pull)
             return;
         auto [summary, failures] = shared_summary();
         const std::optional<log::EventId> culprit = known_.suspects.culprit();

@@ -151,7 +151,6 @@ std::int64_t Positions::attach(const std::string &source)
             attach_source({context_.pull_id, source}).at(0);
     });
     source_ = source;
-    is_revoked_ = false;
     return seen;
 }
 
@@ -166,8 +165,11 @@ void Positions::confirm(SourceSession &session, std::int64_t seen, std::int64_t 
     told_checkpoint_ = checkpoint;
     const bool is_behind = checkpoint > checkpoint_;
     has_returned_ |= is_behind && was_attached_;
+    if (is_behind && was_attached_)
+        revoke(); // no lane may pass over an expired event before that is a dead letter
     if (is_behind || (seen == 0 && checkpoint > 0))
         inherit(told(session), last_order);
+    is_revoked_ = false;
     context_.transact("confirming the pull's source", [&] {
         if (is_behind && was_attached_)
             pg::change("UPDATE outbox.pull_source SET gap_found_at = clock_timestamp()"
