@@ -41,7 +41,7 @@ def set_up(new_server, source, receiver):
                     for name in names if name not in RELAYS}
         apply_config(pg, webhooks=webhooks, relays={name: RELAYS[name] for name in names if name in RELAYS},
                      pulls={"app": pull_entry(source.port, **options)})
-        wait_pull(pg, "state NOT IN ('stopped', 'connecting')")
+        wait_pull(pg, "state NOT IN ('stopped', 'starting', 'connecting')")
         return pg
     return start
 
@@ -373,6 +373,7 @@ def test_a_backfill_at_the_source_goes_to_one_destination(source, set_up, receiv
 
     roles.run(source, "ann", "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); SELECT outbox.track('t')")
     pg = set_up("old", "new", "client")
+    wait_until(lambda: source.execute("TABLE outbox.sql_edition_destination"))
     for options in {"webhook": "typo"}, {"relay": "new"}, {"webhook": "new", "relay": "client"}:
         with pytest.raises(psycopg.Error, match='second server has no|one "relay" or one "webhook"'):
             backfill(**options)
@@ -385,6 +386,7 @@ def test_a_backfill_at_the_source_goes_to_one_destination(source, set_up, receiv
     assert [request.json["event_type"] for request in receiver.accepted("/old")] == ["t"]
     assert pg.execute("SELECT entity_id, headers -> 'outbox-backfill' FROM outbox.receive('client')") == [("2", 0), ("3", None)]
 
+    wait_until(lambda: not source.execute("TABLE outbox.event"))       # the resumed pull would read the last second again
     pg.execute("SELECT outbox.pause_destination('pull', 'public.app')")
     wait_until(lambda: not pg.pids("outbox_relay pull"))
     backfill(webhook="new")
