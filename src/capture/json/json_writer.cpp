@@ -1,4 +1,5 @@
 #include <cmath>
+#include <span>
 
 #include "capture/json/json_writer.hpp"
 
@@ -199,6 +200,36 @@ text *unquote(text *json)
     return string;
 }
 
+ValueFormat format_of_other(Oid type)
+{
+    ValueFormat format{.format = Format::other, .uses_cast = uses_cast(type), .to_json = prepare_to_json(type)};
+    if (const Oid element = get_base_element_type(type); OidIsValid(element)) {
+        auto *inner = static_cast<ValueFormat *>(palloc(sizeof(ValueFormat)));
+        *inner = format_of_type(element);
+        format.inner = inner;
+        format.format = inner->format < Format::array ? Format::array : Format::other;
+    }
+    return format;
+}
+
+void write_dimension(StringInfo out, std::span<const int> lengths, const ValueFormat &format, ArrayIterator elements)
+{
+    append_bytes(out, "[", 1);
+    for (int i = 0; !lengths.empty() && i < lengths.front(); i++) {
+        Datum element = 0;
+        bool is_null = true;
+        if (i > 0)
+            append_bytes(out, ",", 1);
+        if (lengths.size() > 1)
+            write_dimension(out, lengths.subspan(1), format, elements);
+        else if (array_iterate(elements, &element, &is_null) && !is_null)
+            write_json(out, format, element);
+        else
+            append_cstring(out, "null");
+    }
+    append_bytes(out, "]", 1);
+}
+
 } // namespace
 
 ValueFormat format_of_type(Oid type)
@@ -238,7 +269,7 @@ ValueFormat format_of_type(Oid type)
     case JSONBOID:
         return plain(Format::jsonb);
     default:
-        return ValueFormat{.format = Format::other, .uses_cast = uses_cast(type), .to_json = prepare_to_json(type)};
+        return format_of_other(type);
     }
 }
 
@@ -248,7 +279,7 @@ ValueFormat number_as_string(ValueFormat format)
         format.format = Format::int8_string;
     else if (format.format == Format::numeric)
         format.format = Format::numeric_string;
-    else if (format.format == Format::other && has_nested_numbers(get_fn_expr_argtype(format.to_json, 0)))
+    else if (format.to_json != nullptr && has_nested_numbers(get_fn_expr_argtype(format.to_json, 0)))
         format.format = Format::nested_strings;
     return format;
 }
@@ -266,6 +297,8 @@ void write_json(StringInfo out, const ValueFormat &format, Datum value)
     }
     case Format::json:
         return append_text(out, DatumGetTextPP(value));
+    case Format::array:
+        return write_array(out, *format.inner, value);
     case Format::other:
         return append_text(out, call_to_json(format, value));
     case Format::nested_strings:
@@ -291,10 +324,17 @@ void write_json(StringInfo out, const ValueFormat &format, Datum value)
     case Format::redacted:
         return append_cstring(out, "\"[redacted]\"");
     case Format::sha256:
-        return write_sha256(out, *format.hashed, value);
+        return write_sha256(out, *format.inner, value);
     default:
         return write_plain(out, format.format, value);
     }
+}
+
+void write_array(StringInfo out, const ValueFormat &of_element, Datum value)
+{
+    ArrayType *array = DatumGetArrayTypeP(value);
+    write_dimension(out, {ARR_DIMS(array), static_cast<std::size_t>(ARR_NDIM(array))}, of_element,
+                    array_create_iterator(array, 0, nullptr));
 }
 
 text *value_to_text(const ValueFormat &format, Datum value)
@@ -313,7 +353,10 @@ text *value_to_text(const ValueFormat &format, Datum value)
     }
     StringInfoData out;
     start_text(&out, 0);
-    write_plain(&out, format.format, value);
+    if (format.format == Format::array)
+        write_array(&out, *format.inner, value);
+    else
+        write_plain(&out, format.format, value);
     text *plain = finish_text(&out);
     return format.format == Format::jsonb ? unquote(plain) : plain;
 }

@@ -24,6 +24,7 @@ enum class Format : std::uint8_t {
     timestamptz,
     json,
     jsonb,
+    array,          // of values that have one of the formats above
     other,          // the server's to_json()
     int8_string,    // numbers as JSON strings
     numeric_string, //
@@ -36,9 +37,9 @@ enum class Format : std::uint8_t {
 // How the values of one type are written.
 struct ValueFormat {
     Format format;
-    bool uses_cast;            // format other: a cast to json is involved, which may fail or return invalid JSON
-    FmgrInfo *to_json;         // format other: prepared for the type
-    const ValueFormat *hashed; // format sha256: how the text is written
+    bool uses_cast;           // format other: a cast to json is involved, which may fail or return invalid JSON
+    FmgrInfo *to_json;        // formats other and array: prepared for the type
+    const ValueFormat *inner; // format array: how an element is written; sha256: how the text is
 };
 
 // What is written does not grow with the value.
@@ -55,6 +56,8 @@ ValueFormat number_as_string(ValueFormat format);
 
 // The value as JSON.
 void write_json(StringInfo out, const ValueFormat &format, Datum value);
+
+void write_array(StringInfo out, const ValueFormat &of_element, Datum value);
 
 // The value as text: what write_json writes, without the quotes and escapes if that is a string.
 text *value_to_text(const ValueFormat &format, Datum value);

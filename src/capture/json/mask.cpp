@@ -46,7 +46,7 @@ ValueFormat mask_format(const ValueFormat &plain, const char *way)
     (void)required_salt();
     auto *hashed = static_cast<ValueFormat *>(palloc(sizeof(ValueFormat)));
     *hashed = plain;
-    return ValueFormat{.format = Format::sha256, .hashed = hashed};
+    return ValueFormat{.format = Format::sha256, .inner = hashed};
 }
 
 void write_sha256(StringInfo out, const ValueFormat &plain, Datum value)

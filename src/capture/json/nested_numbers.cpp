@@ -7,30 +7,11 @@
 extern "C" {
 #include "access/htup_details.h"
 #include "catalog/pg_type.h"
-#include "utils/array.h"
 }
 
 namespace outbox::capture {
 
 namespace {
-
-void write_dimension(StringInfo out, std::span<const int> lengths, const ValueFormat &format, ArrayIterator elements)
-{
-    append_bytes(out, "[", 1);
-    for (int i = 0; !lengths.empty() && i < lengths.front(); i++) {
-        Datum element = 0;
-        bool is_null = true;
-        if (i > 0)
-            append_bytes(out, ",", 1);
-        if (lengths.size() > 1)
-            write_dimension(out, lengths.subspan(1), format, elements);
-        else if (array_iterate(elements, &element, &is_null) && !is_null)
-            write_json(out, format, element);
-        else
-            appendStringInfoString(out, "null");
-    }
-    append_bytes(out, "]", 1);
-}
 
 void write_fields(StringInfo out, HeapTupleHeader value)
 {
@@ -59,11 +40,10 @@ bool has_nested_numbers(Oid type)
 void write_nested_numbers(StringInfo out, Oid type, Datum value)
 {
     check_stack_depth();
-    if (!OidIsValid(get_base_element_type(type)))
-        return write_fields(out, DatumGetHeapTupleHeader(value));
-    ArrayType *array = DatumGetArrayTypeP(value);
-    write_dimension(out, {ARR_DIMS(array), static_cast<std::size_t>(ARR_NDIM(array))},
-                    number_as_string(format_of_type(ARR_ELEMTYPE(array))), array_create_iterator(array, 0, nullptr));
+    if (const Oid element = get_base_element_type(type); OidIsValid(element))
+        write_array(out, number_as_string(format_of_type(element)), value);
+    else
+        write_fields(out, DatumGetHeapTupleHeader(value));
 }
 
 } // namespace outbox::capture

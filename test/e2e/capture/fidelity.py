@@ -140,3 +140,19 @@ def test_events_of_every_type_equal_to_json_of_the_row_whatever_the_session_has_
          f" ({in_jsonb} events that jsonb can hold) as jsonb; {different} differ; {time.monotonic() - began:.0f} s")
     assert not differences, "\n".join(differences)
     assert schemas.validate_log(server) == events
+
+
+def test_arrays_of_the_common_types_are_written_as_by_to_json_in_any_session(brokerless):
+    arrays = {"bool[]": "{t,NULL}", "int2vector": "", "oidvector": "1 2", "int8[]": "[0:1][5:5]={{1},{-2}}", "ids": "{}",
+              "ids[]": '{"{1,2}",NULL,"{}"}', "float8[]": "{NaN,-Infinity,0.1,1e300}", "numeric[]": "{NaN,1.50}",
+              "char(3)[]": r'{a,"\"\\"}', "name[]": "{é}", "date[]": "{infinity,0044-03-15 BC}", "jsonb[]": r'{"{\"a\": 1}",1}',
+              "timestamptz[]": '{"2020-01-02 03:04:05.6+07",-infinity}', "uuid[]": "{a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11}"}
+    columns = ", ".join(f"c{number} {name}" for number, name in enumerate(arrays))
+    brokerless.execute(f"""CREATE DOMAIN ids AS int[]; CREATE TABLE arrays (id timestamptz[] PRIMARY KEY, {columns});
+                           SELECT outbox.track('arrays')""")
+    with brokerless.connect() as session:
+        session.execute("SET TimeZone = 'Asia/Tokyo'; SET extra_float_digits = -10")
+        session.execute(f"INSERT INTO arrays VALUES (%s{', %s' * len(arrays)})", [arrays["timestamptz[]"], *arrays.values()])
+        session.execute("SET TimeZone = 'UTC'; RESET extra_float_digits")
+        assert (session.execute("SELECT entity_id, payload ->> 'data' FROM outbox.event").fetchall()
+                == session.execute("SELECT to_json(id)::text, to_json(arrays)::text FROM arrays").fetchall())
