@@ -46,6 +46,13 @@ namespace outbox::pg::compat {
 // Whether a function in LANGUAGE sql keeps its plans itself. From 18 on they are in the plan cache.
 inline constexpr bool sql_functions_keep_plans = PG_VERSION_NUM < 180000;
 
+// For large values in our tables, as default_toast_compression. lz4 takes a tenth of the time, but is optional.
+#ifdef USE_LZ4
+inline constexpr const char *fastest_compression = "lz4";
+#else
+inline constexpr const char *fastest_compression = "pglz";
+#endif
+
 // The caller adds the index entries.
 inline void update_heap_row(Relation table, ItemPointer place, HeapTuple row)
 {

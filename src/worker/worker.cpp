@@ -113,6 +113,7 @@ constexpr PinnedSetting pinned_settings[] = {
     {"work_mem", "16MB"},
     {"row_security", "off"},
     {"DateStyle", "ISO"},
+    {"default_toast_compression", pg::compat::fastest_compression},
 };
 
 std::array<const char *, std::size(pinned_settings)> unpinned_values;

@@ -14,6 +14,7 @@
 #include "capture/write/own_schedule.hpp"
 #include "log/log_owner.hpp"
 #include "log/write/clock.hpp"
+#include "pg/compat.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/query.hpp"
 
@@ -152,6 +153,7 @@ StoredRow store(SPIPlanPtr *plan, const char *statement, const ScheduleRequest &
     const log::EventId number = log::tick();
     const pg_uuid_t event_id = log::event_id_of(event, number);
     Jsonb *headers = with_trace_headers(event.headers);
+    pg::set_nested({{"default_toast_compression", pg::compat::fastest_compression}}); // until log::become_caller()
     const auto of_text = [](const text *value) { return Parameter::pointer(TEXTOID, value); };
     const StoredRow row =
         change_row(plan, statement,

@@ -277,3 +277,12 @@ def test_a_pulled_row_waits_for_its_time_and_keeps_its_event_id(pg, make_server)
                                       " RETURNING event_id, scheduled_at")
     sources.adopt(pg, columns={"deliver_at": "scheduled_at"})
     assert wait_until(lambda: pg.execute("SELECT event_id, created_at >= %s FROM outbox.event", (due,))) == [(event_id, True)]
+
+
+def test_a_large_payload_is_compressed_like_those_in_the_log(pg):
+    with pg.connect() as session, session.transaction():
+        session.execute("""SELECT outbox.schedule('k', now() + '1 day', 't', payload), outbox.emit('t', payload)
+                             FROM to_jsonb(repeat('large', 10000)) AS payload""")
+        assert session.execute("SHOW default_toast_compression").fetchone() == ("pglz",)
+    assert (pg.value("SELECT pg_column_compression(payload) FROM outbox.scheduled_event")
+            == pg.value("SELECT pg_column_compression(payload) FROM outbox.event") is not None)
