@@ -11,7 +11,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, fields
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Protocol
@@ -29,8 +29,11 @@ _FIRST_DELAY, _LONGEST_DELAY = 0.25, 8.0        # after 10 seconds, the server r
 # A batch ends once it has run this long. The server ends a session that keeps its batch for minutes, which undoes its work.
 _BATCH_SECONDS = 1.0
 
+_BEGIN_EVENT = "SAVEPOINT outbox_event"
+_UNDO_EVENT = "ROLLBACK TO outbox_event"
+# One round trip ends an event and begins the next, because round trips take most of the time of a short handler.
 # A deferred constraint would otherwise fail at the commit, where no event can be blamed. The rollback restores its mode.
-_CHECK_CONSTRAINTS = "SAVEPOINT constraints; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO constraints; RELEASE constraints"
+_NEXT_EVENT = f"SAVEPOINT constraints; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO constraints; RELEASE outbox_event; {_BEGIN_EVENT}"
 
 
 @dataclass(frozen=True)
@@ -71,8 +74,10 @@ _RECEIVE = "SELECT {} FROM outbox.receive(%s, %s, %s)".format(
 class Database(Protocol):
     """A connection that opens itself when it is needed."""
 
-    def transaction(self) -> AbstractContextManager[object]:
-        """Inside another one, it is a savepoint."""
+    def transaction(self) -> AbstractContextManager[object]: ...
+
+    def event(self) -> AbstractContextManager[object]:
+        """After an exception, it restores what the client library keeps about the transaction, as for a savepoint of its own."""
 
     def execute(self, sql: str, parameters: Sequence[object] | None = None) -> list[Any]: ...
 
@@ -80,13 +85,6 @@ class Database(Protocol):
 
     def is_unavailable(self, error: Exception) -> bool:
         """Whether a new connection may help."""
-
-
-class _HandlerError(Exception):
-    """Carries a handler's exception out of its savepoint, where psycopg would swallow a Rollback."""
-
-    def __init__(self, error: BaseException) -> None:
-        self.error = error
 
 
 @dataclass(frozen=True)
@@ -157,19 +155,22 @@ class Loop:
         rows = self._database.execute(_RECEIVE, (self._relay, self._max_events, _WAIT))
         began = time.monotonic()
         handled: list[str] = []
+        if rows:
+            self._database.execute(_BEGIN_EVENT)
         for values in (dict(zip(_COLUMNS, row)) for row in rows):
             if self._stopping.is_set() or time.monotonic() - began > _BATCH_SECONDS:
                 break
             try:
-                with self._database.transaction():
-                    result = self._call_handler(values)
-                    self._database.execute(_CHECK_CONSTRAINTS)
-            except Exception as error:
-                failure = _Failure(values["event_id"], error.error if isinstance(error, _HandlerError) else error)
+                with self._database.event():
+                    result = self._handle(Event(**values | {name: decode(values[name]) for name, decode in _DECODERS.items()}))
+                    self._database.execute(_NEXT_EVENT)
+            except (Exception, SystemExit) as error:        # exiting would roll back, so the event would come forever
+                failure = _Failure(values["event_id"], error)
                 if not isinstance(failure.error, NotNow):
                     logger.error("Event %s has failed, %.1f s into its batch", failure.event_id, time.monotonic() - began,
                                  exc_info=failure.error)
-                self._end_batch(handled, failure)       # if the connection is lost, this fails too, and no attempt is used
+                self._database.execute(_UNDO_EVENT)     # if the connection is lost, this fails too, and no attempt is used
+                self._end_batch(handled, failure)
                 return failure
             if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError("The handler has returned before it has done its work. Use a function without async or yield.")
@@ -178,12 +179,6 @@ class Loop:
         if handled:
             self._end_batch(handled, None)
         return None
-
-    def _call_handler(self, values: dict[str, Any]) -> object:
-        try:
-            return self._handle(Event(**values | {name: decode(values[name]) for name, decode in _DECODERS.items()}))
-        except (Exception, SystemExit) as error:        # exiting would roll back, so the event would come forever
-            raise _HandlerError(error) from error
 
     def _end_batch(self, handled: list[str], failure: _Failure | None) -> None:
         failed = None if failure is None or isinstance(failure.error, NotNow) else failure.event_id
@@ -218,6 +213,9 @@ class _Psycopg:
 
     def transaction(self) -> AbstractContextManager[object]:
         return self.connection.transaction()
+
+    def event(self) -> AbstractContextManager[object]:
+        return nullcontext()
 
     def execute(self, sql: str, parameters: Sequence[object] | None = None) -> list[Any]:
         with self.connection.cursor(row_factory=self._driver.rows.tuple_row) as cursor:

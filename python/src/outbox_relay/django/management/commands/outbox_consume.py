@@ -27,15 +27,23 @@ class _Django:
     @contextmanager
     def transaction(self) -> Iterator[None]:
         connection = db.connections[self._alias]
-        is_batch = not connection.in_atomic_block
-        if is_batch:
-            self._begin_request()
+        self._begin_request()
         with transaction.atomic(using=self._alias):
             yield
             # Django drops the callbacks behind one that fails. Here they belong to other events, which are acknowledged.
-            if is_batch:
-                connection.run_on_commit[:] = [(savepoints, partial(_call_and_log, callback), *rest)
-                                               for savepoints, callback, *rest in connection.run_on_commit]
+            connection.run_on_commit[:] = [(savepoints, partial(_call_and_log, callback), *rest)
+                                           for savepoints, callback, *rest in connection.run_on_commit]
+
+    @contextmanager
+    def event(self) -> Iterator[None]:
+        connection = db.connections[self._alias]
+        earlier_callbacks = len(connection.run_on_commit)
+        try:
+            yield
+        except BaseException:
+            del connection.run_on_commit[earlier_callbacks:]
+            connection.set_rollback(connection.closed_in_transaction)       # a failed save() marks the whole transaction
+            raise
 
     def _begin_request(self) -> None:
         """What Django does between requests. The loop keeps its own connection, and replaces it when that is lost."""
@@ -53,7 +61,7 @@ class _Django:
         db.connections.close_all()
 
     def is_unavailable(self, error: Exception) -> bool:
-        """Django raises TransactionManagementError when it could not roll back a savepoint."""
+        """Django raises TransactionManagementError when a handler has closed the connection."""
         if isinstance(error, (db.InterfaceError, transaction.TransactionManagementError)):
             return True
         sqlstate = getattr(error.__cause__, "sqlstate", None) or getattr(error.__cause__, "pgcode", None)
