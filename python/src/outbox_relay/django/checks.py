@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from django.apps import AppConfig, apps
 from django.core import checks
 from django.db import migrations
+from django.db.migrations.operations.base import Operation
 from django.db.models import Model
 
 from outbox_relay.django.history import History, flattened, sets_rule
@@ -64,20 +65,22 @@ def _check_order(history: History, labels: set[str]) -> Iterator[checks.CheckMes
 
     Production has run the migrations in the order in which they were written. A new database follows only their dependencies.
     """
-    changes = [(migration, sets_rule(operation), history.changed_by(migration.app_label, operation), operation)
+    changes = [(migration, operation, history.changed_by(migration.app_label, operation))
                for migration, operation in history.operations()]
-    graph = history.loader.graph
-    for migration in history.migrations:
-        rules = [(tables, operation) for own, is_rule, tables, operation in changes if own is migration and is_rule]
-        if not rules:
-            continue
-        tracked = {name for tables, _ in rules for name in tables}
-        used = tracked.union(*(history.named_by(operation) for _, operation in rules))
-        key = (migration.app_label, migration.name)
-        ordered = {*graph.forwards_plan(key), *graph.backwards_plan(key)}
+    rules: dict[migrations.Migration, list[tuple[set[str], Operation]]] = {}
+    places: dict[str, list[int]] = {}       # in `changes`, by table
+    for place, (migration, operation, tables) in enumerate(changes):
+        if sets_rule(operation):
+            rules.setdefault(migration, []).append((tables, operation))
+        for name in tables:
+            places.setdefault(name, []).append(place)
+    for migration, own in rules.items():
+        tracked = {name for tables, _ in own for name in tables}
+        used = tracked.union(*(history.named_by(operation) for _, operation in own))
         unordered: dict[str, list[str]] = {}
-        for other, is_rule, tables, _ in changes:
-            if tables & (tracked if is_rule else used) and (other.app_label, other.name) not in ordered:
+        for place in sorted({place for name in used for place in places.get(name, ())}):
+            other, operation, tables = changes[place]
+            if not history.are_ordered(migration, other) and (tables & tracked or not sets_rule(operation)):
                 unordered.setdefault(other.app_label, []).append(other.name)
         if migration.app_label in labels:
             yield from _check_squashing(history, migration, used)

@@ -3,11 +3,14 @@
 import json
 import re
 from collections.abc import Iterable, Iterator
+from functools import reduce
+from operator import or_
 from typing import Any
 
 from django.apps import apps
 from django.conf import settings
 from django.db import migrations
+from django.db.migrations.graph import MigrationGraph, Node
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.operations.base import Operation
 from django.db.migrations.utils import resolve_relation
@@ -16,6 +19,7 @@ from outbox_relay.django.operations import Track, Untrack
 
 RULE_CALL = re.compile(r"\boutbox\.(track|track_schema|alter_rule|untrack)\s*\(", re.IGNORECASE)
 
+_WORD = re.compile(r"\w+")
 _FIELD_CHANGES = (migrations.AddField, migrations.AlterField, migrations.RemoveField, migrations.RenameField)
 _MODEL_CHANGES = (migrations.CreateModel, migrations.DeleteModel, migrations.RenameModel, migrations.AlterModelTable,
                   migrations.AlterOrderWithRespectTo)
@@ -94,6 +98,19 @@ def _many_to_many_targets(app_label: str, operation: Any) -> Iterator[str]:
             yield "_".join(resolve_relation(field.remote_field.model, app_label, ""))
 
 
+def _in_order(graph: MigrationGraph) -> Iterator[Node]:
+    """The order of `migrate`. Django's forwards_plan() would visit the common ancestors again for each app."""
+    seen: set[Node] = set()
+    stack = [(graph.node_map[key], False) for key in reversed(graph.leaf_nodes())]
+    while stack:
+        node, is_ready = stack.pop()
+        if is_ready:
+            yield node
+        elif node not in seen:
+            seen.add(node)
+            stack += [(node, True), *((parent, False) for parent in sorted(node.parents))]
+
+
 class History:
     """All migrations in one valid order.
 
@@ -104,8 +121,11 @@ class History:
     def __init__(self, includes_turned_off: bool = False) -> None:
         self.loader = (_LoaderOfAll if includes_turned_off else MigrationLoader)(None, ignore_no_migrations=True)
         graph = self.loader.graph
-        keys = dict.fromkeys(key for leaf in graph.leaf_nodes() for key in graph.forwards_plan(leaf))
-        self.migrations: list[migrations.Migration] = [graph.nodes[key] for key in keys]
+        # Each has a set of bits: its own, which is the highest, and those of all migrations that must run before it.
+        self._ancestry: dict[tuple[str, str], int] = {}
+        for place, node in enumerate(_in_order(graph)):
+            self._ancestry[node.key] = reduce(or_, (self._ancestry[parent.key] for parent in node.parents), 1 << place)
+        self.migrations: list[migrations.Migration] = [graph.nodes[key] for key in self._ancestry]
         self._tables: dict[str, frozenset[str]] = {}
         self._targets: dict[str, set[str]] = {}     # of the many-to-many fields, by the names of their model
         for migration in self.migrations:
@@ -114,6 +134,14 @@ class History:
                 self._tables.update(dict.fromkeys(names, names))
                 for name in names:
                     self._targets.setdefault(name, set()).update(_many_to_many_targets(migration.app_label, operation))
+        self._by_word: dict[str, list[str]] = {}        # the names of tables, by their first word
+        for name in self._tables:
+            self._by_word.setdefault(next(iter(_WORD.findall(name.lower())), ""), []).append(name)
+
+    def are_ordered(self, one: migrations.Migration, other: migrations.Migration) -> bool:
+        """Whether the dependencies decide which of them runs first."""
+        earlier, later = sorted(self._ancestry[each.app_label, each.name] for each in (one, other))
+        return earlier & later == earlier
 
     def operations(self) -> Iterator[tuple[migrations.Migration, Operation]]:
         return ((migration, operation) for migration in self.migrations for operation in flattened(migration.operations))
@@ -130,13 +158,15 @@ class History:
     def names_of_model(self, label: str) -> set[str]:
         """A many-to-many table, such as Issue_tags, changes with the model that has its field, and so gets its names too."""
         name = label.replace(".", "_")
-        owners = [] if name in self._tables else [owner for owner in self._tables if name.startswith(f"{owner}_")]
+        owners = [] if name in self._tables else [name[:end] for end, letter in enumerate(name)
+                                                  if letter == "_" and name[:end] in self._tables]
         targets = self._aliases(target for owner in self._aliases(owners) for target in self._targets[owner])
         return self._aliases([name, *owners]) | {_COLUMN_FOR + target for target in targets}
 
     def named_by(self, operation: Operation) -> set[str]:
         text = text_with_tables(operation)
-        return self._aliases(name for name in self._tables if mentions(text, name))
+        return self._aliases(name for word in {"", *_WORD.findall(text.lower())} for name in self._by_word.get(word, ())
+                             if mentions(text, name))
 
     def _aliases(self, names: Iterable[str]) -> set[str]:
         return {alias for name in names for alias in self._tables.get(name, [name])}
