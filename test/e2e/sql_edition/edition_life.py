@@ -119,3 +119,15 @@ def test_the_manual_s_switch_to_the_extension_keeps_rules_and_events(make_server
     assert pg.execute(events)[:3] == pending and roles.data(pg)[3:] == [{"id": 2}]
     with pytest.raises(psycopg.errors.DuplicateObject, match="beside the extension"):
         pg.execute(SCRIPT)
+
+
+def test_tracking_a_table_calls_no_more_functions_beside_many_other_tables(pg):
+    def calls_to_track(table):
+        with pg.connect() as session, session.transaction():
+            session.execute(f"SET track_functions = 'all'; SET ROLE ann; CREATE TABLE {table} (id int PRIMARY KEY)")
+            session.execute("SELECT outbox.track(%s)", (table,))
+            return session.execute("SELECT sum(calls) FROM pg_stat_xact_user_functions").fetchone()[0]
+
+    before = calls_to_track("early")
+    roles.run(pg, "ann", "".join(f"CREATE TABLE u{n} (id int PRIMARY KEY); SELECT outbox.track('u{n}');" for n in range(12)))
+    assert calls_to_track("late") < before + 5 * 12

@@ -12,20 +12,25 @@ IF NOT is_update THEN
     );
 END IF;
 
-CREATE OR REPLACE FUNCTION outbox.is_built_in(type oid) RETURNS boolean LANGUAGE sql IMMUTABLE RETURN type < 10000;
+CREATE OR REPLACE FUNCTION outbox.is_built_in(type oid) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN type < 10000;
+END $$;
 
 -- to_json() runs a user-defined type's cast to json, and the trigger would run it with the installer's privileges.
 --   built-in  to_json() looks for no cast.
 --   text      An enum or another scalar without a cast, or an array of them. Its text gives the same JSON, and runs no
 --             cast that its owner may add later.
 --   checked   Any other type, also one that is too new for the snapshot. Each row must ask is_trusted().
-CREATE OR REPLACE FUNCTION outbox.conversion_of(type oid) RETURNS text LANGUAGE sql STABLE
-RETURN CASE WHEN outbox.is_built_in(type) THEN 'built-in'
-            WHEN EXISTS (SELECT FROM pg_type AS scalar
-                          WHERE scalar.oid = (SELECT coalesce(nullif(typelem, 0), oid) FROM pg_type WHERE oid = type)
-                            AND typtype NOT IN ('c', 'd')
-                            AND NOT EXISTS (SELECT FROM pg_cast WHERE castsource = scalar.oid AND casttarget = 'json'::regtype))
-            THEN 'text' ELSE 'checked' END;
+CREATE OR REPLACE FUNCTION outbox.conversion_of(type oid) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN CASE WHEN outbox.is_built_in(type) THEN 'built-in'
+                WHEN EXISTS (SELECT FROM pg_type AS scalar
+                              WHERE scalar.oid = (SELECT coalesce(nullif(typelem, 0), oid) FROM pg_type WHERE oid = type)
+                                AND typtype NOT IN ('c', 'd')
+                                AND NOT EXISTS (SELECT FROM pg_cast WHERE castsource = scalar.oid AND casttarget = 'json'::regtype))
+                THEN 'text' ELSE 'checked' END;
+END $$;
 
 -- Whether a catalog row has a newer version than the snapshot shows.
 CREATE OR REPLACE FUNCTION outbox.is_outdated(catalog text, xmax xid, ctid tid) RETURNS boolean LANGUAGE sql
@@ -64,25 +69,31 @@ BEGIN
     RETURN has_changed IS FALSE AND is_trusted IS NOT FALSE;    -- has_changed is null if the snapshot lacks the type
 END $$;
 
-CREATE OR REPLACE FUNCTION outbox.is_number(type oid) RETURNS boolean LANGUAGE sql STABLE
-RETURN type::regtype::text IN ('smallint', 'integer', 'bigint', 'real', 'double precision', 'numeric');
+CREATE OR REPLACE FUNCTION outbox.is_number(type oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN type::regtype::text IN ('smallint', 'integer', 'bigint', 'real', 'double precision', 'numeric');
+END $$;
 
 -- Whether a new row has null, false or 0 here. If not, the column cannot show with certainty that a row is soft-deleted.
 -- A default that uses other objects is not printed: in an old snapshot they may be gone, and pg_get_expr() would fail.
-CREATE OR REPLACE FUNCTION outbox.starts_live(target regclass, c outbox.table_column) RETURNS boolean LANGUAGE sql STABLE
-RETURN (SELECT CASE
-            WHEN attnotnull AND c.base_type <> 'boolean'::regtype AND NOT outbox.is_number(c.base_type) THEN false
-            WHEN attgenerated <> '' THEN true
-            WHEN EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_attrdef'::regclass AND objid = d.oid
-                                                 AND deptype = 'n' AND refobjid <> c.type) THEN false
-            ELSE coalesce(pg_get_expr(adbin, adrelid), typdefault) ~ $$^[(']*(NULL|false|0|0\.0+)[)']*(::[^+*/-]+)?\Z$$ END
-          FROM pg_attribute JOIN pg_type AS t ON t.oid = atttypid
-          LEFT JOIN pg_attrdef AS d ON adrelid = attrelid AND adnum = attnum
-         WHERE attrelid = target AND attnum = c.number) IS NOT FALSE;
+CREATE OR REPLACE FUNCTION outbox.starts_live(target regclass, c outbox.table_column) RETURNS boolean LANGUAGE plpgsql STABLE AS $body$
+BEGIN
+    RETURN (SELECT CASE
+                WHEN attnotnull AND c.base_type <> 'boolean'::regtype AND NOT outbox.is_number(c.base_type) THEN false
+                WHEN attgenerated <> '' THEN true
+                WHEN EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_attrdef'::regclass AND objid = d.oid
+                                                     AND deptype = 'n' AND refobjid <> c.type) THEN false
+                ELSE coalesce(pg_get_expr(adbin, adrelid), typdefault) ~ $$^[(']*(NULL|false|0|0\.0+)[)']*(::[^+*/-]+)?\Z$$ END
+              FROM pg_attribute JOIN pg_type AS t ON t.oid = atttypid
+              LEFT JOIN pg_attrdef AS d ON adrelid = attrelid AND adnum = attnum
+             WHERE attrelid = target AND attnum = c.number) IS NOT FALSE;
+END $body$;
 
 -- See 45_marks.sql.
-CREATE OR REPLACE FUNCTION outbox.mark_in(options text[]) RETURNS int LANGUAGE sql STABLE
-RETURN substring(options::text FROM '=0e([0-9]{1,9})')::int;
+CREATE OR REPLACE FUNCTION outbox.mark_in(options text[]) RETURNS int LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN substring(options::text FROM '=0e([0-9]{1,9})')::int;
+END $$;
 
 -- In a REPEATABLE READ transaction, pg_attribute can show the columns from before an ALTER TABLE, while rows have the new
 -- ones. Names and types decide what is hidden and safe, so they come from the catalog cache, which ignores snapshots.

@@ -3,8 +3,10 @@
 -- A rule that the extension has returned names every key. So an unsupported key is accepted with its default value.
 -- "hides": ignoring this unsupported key would publish columns or rows.
 CREATE OR REPLACE FUNCTION outbox.rule_keys() RETURNS TABLE (key text, kind text, is_nullable boolean, default_value jsonb)
-    LANGUAGE sql IMMUTABLE AS $$
-    SELECT unnest(keys::text[]), kind, is_nullable, default_value::jsonb FROM (VALUES
+    LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN QUERY
+    SELECT unnest(keys::text[]), k.kind, k.is_nullable, k.default_value::jsonb FROM (VALUES
         ('{entity, prefix}',                                'string',      false, NULL),
         ('{schema_version}',                                'string',      true,  'null'),
         ('{verbs}',                                         'verbs',       false, NULL),
@@ -25,27 +27,33 @@ CREATE OR REPLACE FUNCTION outbox.rule_keys() RETURNS TABLE (key text, kind text
         ('{contract, max_event_size}',                      'unsupported', true,  'null'),
         ('{on_oversize}',                                   'unsupported', false, '"truncate"'),
         ('{on_failure}',                                    'unsupported', false, '"block"')
-    ) AS k(keys, kind, is_nullable, default_value)
-$$;
+    ) AS k(keys, kind, is_nullable, default_value);
+END $$;
 
 CREATE OR REPLACE FUNCTION outbox.captures_nothing(rule jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN EXISTS (SELECT FROM outbox.rule_keys() WHERE kind = 'hides' AND rule -> key <> 'null');
 
 -- A value of a rule holds no name, one, or an array of them. These two functions convert it to an array and back.
-CREATE OR REPLACE FUNCTION outbox.names_in(value jsonb) RETURNS text[] LANGUAGE sql IMMUTABLE
-RETURN ARRAY(SELECT jsonb_array_elements_text('[]' || nullif(value, 'null')));
+CREATE OR REPLACE FUNCTION outbox.names_in(value jsonb) RETURNS text[] LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN ARRAY(SELECT jsonb_array_elements_text('[]' || nullif(value, 'null')));
+END $$;
 
 CREATE OR REPLACE FUNCTION outbox.value_of(names text[], kind text) RETURNS jsonb LANGUAGE sql STABLE
 RETURN CASE WHEN coalesce(cardinality(names), 0) = 0 THEN 'null'
             WHEN cardinality(names) = 1 AND kind <> 'column list' THEN to_jsonb(names[1]) ELSE to_jsonb(names) END;
 
-CREATE OR REPLACE FUNCTION outbox.is_published(rule jsonb, name text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN CASE rule -> 'columns' WHEN 'null' THEN jsonb_exists(rule -> 'hidden', name) IS NOT TRUE
-            ELSE jsonb_exists(rule -> 'columns', name) END AND NOT jsonb_exists(rule -> 'exclude', name);
+CREATE OR REPLACE FUNCTION outbox.is_published(rule jsonb, name text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN CASE rule -> 'columns' WHEN 'null' THEN jsonb_exists(rule -> 'hidden', name) IS NOT TRUE
+                ELSE jsonb_exists(rule -> 'columns', name) END AND NOT jsonb_exists(rule -> 'exclude', name);
+END $$;
 
 -- Whether events show the column's values as they are.
-CREATE OR REPLACE FUNCTION outbox.is_readable(rule jsonb, name text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN outbox.is_published(rule, name) AND NOT jsonb_exists(rule -> 'mask', name);
+CREATE OR REPLACE FUNCTION outbox.is_readable(rule jsonb, name text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN outbox.is_published(rule, name) AND NOT jsonb_exists(rule -> 'mask', name);
+END $$;
 
 -- Null for a rule without masks.
 CREATE OR REPLACE FUNCTION outbox.masks_of(rule jsonb) RETURNS jsonb LANGUAGE sql IMMUTABLE RETURN nullif(rule -> 'mask', 'null');

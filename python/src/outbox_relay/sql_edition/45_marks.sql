@@ -9,8 +9,10 @@
 -- object would block DROP COLUMN, and a statistics object would slow down the planning of every query.
 
 -- The option that this kind of table normally has no use for.
-CREATE OR REPLACE FUNCTION outbox.mark_option(target regclass) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT CASE relkind WHEN 'p' THEN 'n_distinct' ELSE 'n_distinct_inherited' END FROM pg_class WHERE oid = target);
+CREATE OR REPLACE FUNCTION outbox.mark_option(target regclass) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT CASE relkind WHEN 'p' THEN 'n_distinct' ELSE 'n_distinct_inherited' END FROM pg_class WHERE oid = target);
+END $$;
 
 -- The subcommands of ALTER TABLE for the missing marks. Only an owner can set them, and a user's own value stays.
 CREATE OR REPLACE FUNCTION outbox.missing_marks(target regclass, columns outbox.table_column[]) RETURNS text[] LANGUAGE sql STABLE

@@ -11,7 +11,10 @@
 -- The changed row can be used only by its columns. Nothing could keep a renamed secret out of to_jsonb($1) - 'card'.
 
 -- Always quoted, because PL/pgSQL reserves words that quote_ident() does not know.
-CREATE OR REPLACE FUNCTION outbox.quoted(name text) RETURNS text LANGUAGE sql IMMUTABLE RETURN '"' || replace(name, '"', '""') || '"';
+CREATE OR REPLACE FUNCTION outbox.quoted(name text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN '"' || replace(name, '"', '""') || '"';
+END $$;
 
 -- The SQL of a rule, by its path in the rule.
 CREATE OR REPLACE FUNCTION outbox.sql_of(rule jsonb) RETURNS TABLE (path text[], sql text) LANGUAGE sql IMMUTABLE AS $$

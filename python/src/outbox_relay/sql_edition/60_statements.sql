@@ -4,15 +4,19 @@
 -- The operation LEAVE is the delete that an UPDATE causes: it shows the old row, and has the initiator of the new one.
 -- A value of a user-defined type is only passed to functions that take any type, so that no cast of it can run.
 
-CREATE OR REPLACE FUNCTION outbox.field_sql(source text, c outbox.table_column) RETURNS text LANGUAGE sql IMMUTABLE
-RETURN source || '.' || outbox.quoted(c.name);
+CREATE OR REPLACE FUNCTION outbox.field_sql(source text, c outbox.table_column) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN source || '.' || outbox.quoted(c.name);
+END $$;
 
 -- The columns that a key of the rule names, in its order.
 CREATE OR REPLACE FUNCTION outbox.columns_in(t outbox.tracking, key text) RETURNS SETOF outbox.table_column
-    LANGUAGE sql STABLE AS $$
-    SELECT c FROM unnest(outbox.names_in(t.rule -> key)) WITH ORDINALITY AS k(name, place) JOIN unnest(t.columns) AS c USING (name)
-     ORDER BY place
-$$;
+    LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN QUERY
+    SELECT c.* FROM unnest(outbox.names_in(t.rule -> key)) WITH ORDINALITY AS k(name, place) JOIN unnest(t.columns) AS c USING (name)
+     ORDER BY place;
+END $$;
 
 CREATE OR REPLACE FUNCTION outbox.published_columns(t outbox.tracking) RETURNS SETOF outbox.table_column LANGUAGE sql STABLE AS $$
     SELECT c FROM unnest(t.columns) AS c WHERE outbox.is_published(t.rule, name)
@@ -49,26 +53,33 @@ EXCEPTION WHEN data_exception THEN
 END $$;
 
 -- The column's value, in a type that is safe for to_json().
-CREATE OR REPLACE FUNCTION outbox.value_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE sql STABLE
-RETURN CASE WHEN c.conversion = 'checked'
-            THEN format('CASE WHEN outbox.is_trusted(%1$s) THEN '
-                        || CASE rule ->> 'numbers' WHEN 'string' THEN 'outbox.quote_numbers(to_json(%2$s), %1$s)' ELSE 'to_json(%2$s)' END
-                        || ' ELSE to_json(%3$s) END', c.base_type, outbox.field_sql(source, c), outbox.output_sql(source, c))
-            WHEN c.conversion = 'text'
-                 OR rule ->> 'numbers' = 'string' AND c.base_type::regtype::text IN ('bigint', 'numeric', 'bigint[]', 'numeric[]')
-            THEN outbox.output_sql(source, c)
-            ELSE outbox.field_sql(source, c) END;
+CREATE OR REPLACE FUNCTION outbox.value_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN CASE WHEN c.conversion = 'checked'
+                THEN format('CASE WHEN outbox.is_trusted(%1$s) THEN '
+                            || CASE rule ->> 'numbers' WHEN 'string' THEN 'outbox.quote_numbers(to_json(%2$s), %1$s)'
+                                    ELSE 'to_json(%2$s)' END
+                            || ' ELSE to_json(%3$s) END', c.base_type, outbox.field_sql(source, c), outbox.output_sql(source, c))
+                WHEN c.conversion = 'text'
+                     OR rule ->> 'numbers' = 'string' AND c.base_type::regtype::text IN ('bigint', 'numeric', 'bigint[]', 'numeric[]')
+                THEN outbox.output_sql(source, c)
+                ELSE outbox.field_sql(source, c) END;
+END $$;
 
 -- The same, under the rule's mask.
-CREATE OR REPLACE FUNCTION outbox.shown_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE sql STABLE
-RETURN CASE rule -> 'mask' ->> c.name
-       WHEN 'null' THEN 'NULL::text'
-       WHEN 'redact' THEN format($$CASE WHEN num_nulls(%s) = 0 THEN '[redacted]' END$$, outbox.field_sql(source, c))
-       WHEN 'sha256' THEN format('outbox.salted_hash(to_json(%s))', outbox.value_sql(source, c, '{}'))
-       ELSE outbox.value_sql(source, c, rule) END;
+CREATE OR REPLACE FUNCTION outbox.shown_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE plpgsql STABLE AS $body$
+BEGIN
+    RETURN CASE rule -> 'mask' ->> c.name
+           WHEN 'null' THEN 'NULL::text'
+           WHEN 'redact' THEN format($$CASE WHEN num_nulls(%s) = 0 THEN '[redacted]' END$$, outbox.field_sql(source, c))
+           WHEN 'sha256' THEN format('outbox.salted_hash(to_json(%s))', outbox.value_sql(source, c, '{}'))
+           ELSE outbox.value_sql(source, c, rule) END;
+END $body$;
 
-CREATE OR REPLACE FUNCTION outbox.json_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE sql STABLE
-RETURN format($$coalesce(to_json(%s)::text, 'null')$$, outbox.shown_sql(source, c, rule));
+CREATE OR REPLACE FUNCTION outbox.json_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE plpgsql STABLE AS $body$
+BEGIN
+    RETURN format($$coalesce(to_json(%s)::text, 'null')$$, outbox.shown_sql(source, c, rule));
+END $body$;
 
 CREATE OR REPLACE FUNCTION outbox.unquoted(value json) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
@@ -76,18 +87,25 @@ BEGIN
 END $$;
 
 -- For the usual types of keys, a cast to text costs less than the general way, and gives the same.
-CREATE OR REPLACE FUNCTION outbox.casts_plainly(c outbox.table_column) RETURNS boolean LANGUAGE sql STABLE
-RETURN c.base_type::regtype::text IN ('smallint', 'integer', 'bigint', 'uuid', 'text', 'character varying');
+CREATE OR REPLACE FUNCTION outbox.casts_plainly(c outbox.table_column) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN c.base_type::regtype::text IN ('smallint', 'integer', 'bigint', 'uuid', 'text', 'character varying');
+END $$;
 
 -- The value as in JSON, without quotes.
-CREATE OR REPLACE FUNCTION outbox.text_sql(source text, c outbox.table_column) RETURNS text LANGUAGE sql STABLE
-RETURN format(CASE WHEN outbox.casts_plainly(c) THEN '%s::text' ELSE 'outbox.unquoted(to_json(%s))' END, outbox.value_sql(source, c, '{}'));
+CREATE OR REPLACE FUNCTION outbox.text_sql(source text, c outbox.table_column) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN format(CASE WHEN outbox.casts_plainly(c) THEN '%s::text' ELSE 'outbox.unquoted(to_json(%s))' END,
+                  outbox.value_sql(source, c, '{}'));
+END $$;
 
 -- One column gives its text, and several give a JSON array.
-CREATE OR REPLACE FUNCTION outbox.key_sql(source text, t outbox.tracking, key text) RETURNS text LANGUAGE sql STABLE
-RETURN (SELECT CASE count(*) WHEN 0 THEN 'NULL' WHEN 1 THEN min(outbox.text_sql(source, c))
-                    ELSE format($$'[' || %s || ']'$$, string_agg(outbox.json_sql(source, c, '{}'), $$ || ',' || $$)) END
-          FROM outbox.columns_in(t, key) AS c);
+CREATE OR REPLACE FUNCTION outbox.key_sql(source text, t outbox.tracking, key text) RETURNS text LANGUAGE plpgsql STABLE AS $body$
+BEGIN
+    RETURN (SELECT CASE count(*) WHEN 0 THEN 'NULL' WHEN 1 THEN min(outbox.text_sql(source, c))
+                        ELSE format($$'[' || %s || ']'$$, string_agg(outbox.json_sql(source, c, '{}'), $$ || ',' || $$)) END
+              FROM outbox.columns_in(t, key) AS c);
+END $body$;
 
 CREATE OR REPLACE FUNCTION outbox.entity_id_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT format(CASE count(*) WHEN 1 THEN 'coalesce(%2$s, %3$s)' ELSE 'CASE WHEN num_nulls(%s) = 0 THEN %s ELSE %s END' END,
@@ -98,12 +116,14 @@ RETURN (SELECT format(CASE count(*) WHEN 1 THEN 'coalesce(%2$s, %3$s)' ELSE 'CAS
           FROM outbox.columns_in(t, 'entity_id') AS c HAVING count(*) > 0);
 
 -- Values are compared in their stored form, so 1.0 and 1.00 differ. For the listed types, an operator does that at less cost.
-CREATE OR REPLACE FUNCTION outbox.changed_sql(old_row text, new_row text, c outbox.table_column) RETURNS text LANGUAGE sql STABLE
-RETURN format(CASE WHEN c.type::regtype::text IN ('smallint', 'integer', 'bigint', 'boolean', 'uuid', 'date',
-                                                  'timestamp with time zone', 'timestamp without time zone')
-                   THEN '%s IS DISTINCT FROM %s'
-                   WHEN c.type::regtype::text IN ('text', 'character varying') THEN '%s IS DISTINCT FROM %s COLLATE "C"'
-                   ELSE 'record_image_ne(ROW(%s), ROW(%s))' END, outbox.field_sql(old_row, c), outbox.field_sql(new_row, c));
+CREATE OR REPLACE FUNCTION outbox.changed_sql(old_row text, new_row text, c outbox.table_column) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN format(CASE WHEN c.type::regtype::text IN ('smallint', 'integer', 'bigint', 'boolean', 'uuid', 'date',
+                                                      'timestamp with time zone', 'timestamp without time zone')
+                       THEN '%s IS DISTINCT FROM %s'
+                       WHEN c.type::regtype::text IN ('text', 'character varying') THEN '%s IS DISTINCT FROM %s COLLATE "C"'
+                       ELSE 'record_image_ne(ROW(%s), ROW(%s))' END, outbox.field_sql(old_row, c), outbox.field_sql(new_row, c));
+END $$;
 
 -- The row's state: 0 is live, 2 is soft-deleted, and 1 is a value such as 'infinity' or -1, which could mean either.
 -- An update that raises the state is a delete. In state 2, the row counts as gone.

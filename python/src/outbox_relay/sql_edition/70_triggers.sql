@@ -22,13 +22,17 @@ CREATE OR REPLACE FUNCTION outbox.row_triggers() RETURNS TABLE (target regclass,
      WHERE (tgtype & 1) = 1 AND tgparentid = 0
 $$;
 
-CREATE OR REPLACE FUNCTION outbox.function_of(tracked regclass) RETURNS regprocedure LANGUAGE sql STABLE
-RETURN (SELECT function FROM outbox.row_triggers() WHERE target = tracked LIMIT 1);
+-- row_triggers() would read the triggers of all tables.
+CREATE OR REPLACE FUNCTION outbox.function_of(tracked regclass) RETURNS regprocedure LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT tgfoid FROM pg_trigger WHERE tgrelid = tracked AND (tgtype & 1) = 1 AND tgparentid = 0
+               AND (SELECT pronamespace = 'outbox'::regnamespace AND proname ^@ 'capture_' FROM pg_proc WHERE oid = tgfoid) LIMIT 1);
+END $$;
 
 -- A tool that clones a table with its triggers makes two tables share a function. Neither of them may then rewrite it.
 CREATE OR REPLACE FUNCTION outbox.has_own_function(target regclass) RETURNS boolean LANGUAGE sql STABLE
 RETURN (SELECT count(DISTINCT tgrelid) = 1 FROM pg_depend JOIN pg_trigger AS t ON classid = 'pg_trigger'::regclass AND t.oid = objid
-         WHERE refclassid = 'pg_proc'::regclass AND refobjid = outbox.function_of(target) AND tgparentid = 0);
+         WHERE refclassid = 'pg_proc'::regclass AND refobjid = (SELECT outbox.function_of(target)) AND tgparentid = 0);
 
 -- A function of version 1.5 has its tracking in a comment, which ends with the line. If a tool has stripped that, the result
 -- is null. The label counts only before the first TG_RELID, because a later one is part of a column's name.

@@ -178,6 +178,6 @@ END $$;
 -- The generated functions that a rule has beside its trigger function.
 CREATE OR REPLACE FUNCTION outbox.siblings_of(function_name text) RETURNS SETOF regprocedure LANGUAGE sql STABLE AS $$
     SELECT oid FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
-       AND proname IN (outbox.sibling_of(function_name, 'read')::name, outbox.sibling_of(function_name, 'lists')::name)
+       AND proname = ANY (ARRAY(SELECT outbox.sibling_of(function_name, kind)::name FROM unnest('{read, lists}'::text[]) AS kind))
 $$;
 

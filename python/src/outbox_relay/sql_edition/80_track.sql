@@ -173,7 +173,7 @@ RETURN outbox.fail('undefined_object', format('table %s is not tracked', target)
 -- The tracked tables that have had this table's name.
 CREATE OR REPLACE FUNCTION outbox.namesakes_of(copy regclass) RETURNS SETOF regclass LANGUAGE sql SET jit = off AS $$
     SELECT target FROM outbox.row_triggers() JOIN pg_proc ON oid = function, format('%I.%I', VARIADIC outbox.name_of(copy)) AS table_name
-     WHERE CASE WHEN strpos(prosrc, (outbox.name_of(copy))[2]) > 0 OR table_name !~ '^[a-z0-9_.]+$'
+     WHERE CASE WHEN strpos(prosrc, to_json(table_name)::text) > 0 OR table_name !~ '^[a-z0-9_.]+$'
                 THEN table_name = ANY ((outbox.stored_tracking(function)).table_names) END
 $$;
 
@@ -228,7 +228,8 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.with_marks(t outbox.tracking, target regclass) RETURNS outbox.tracking LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM outbox.try_to_alter(oid, outbox.missing_marks(oid, outbox.columns_of(oid)))
-       FROM pg_class WHERE oid = ANY (outbox.relations_of(t) || target::oid) AND relkind IN ('r', 'p') AND NOT outbox.is_built_in(oid);
+       FROM pg_class WHERE oid IN (SELECT unnest(outbox.relations_of(t) || target::oid))
+        AND relkind IN ('r', 'p') AND NOT outbox.is_built_in(oid);
     t.columns := outbox.columns_of(target);
     RETURN CASE WHEN t.reads IS NULL THEN t ELSE outbox.with_new_dependencies(t, target, t) END;
 END $$;

@@ -70,15 +70,17 @@ END $$;
 -- Whether a column was added, dropped, renamed or retyped, also in a table that the rule reads.
 -- This costs a fraction of columns_of(). A restore changes the
 -- columns' numbers and the OIDs of users' types, which do not count.
-CREATE OR REPLACE FUNCTION outbox.has_other_columns(target regclass, t outbox.tracking) RETURNS boolean LANGUAGE sql
-RETURN (SELECT ARRAY(SELECT (CASE WHEN is_original THEN number END, name, CASE WHEN outbox.is_built_in(type) THEN type END, mark)::text
-                       FROM unnest(t.columns))
-            <> ARRAY(SELECT (CASE WHEN is_original THEN attnum END, attname, CASE WHEN outbox.is_built_in(atttypid) THEN atttypid END,
-                             outbox.mark_in(attoptions))::text
-                       FROM pg_attribute WHERE attrelid = target AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v'
-                      ORDER BY attnum)
-            OR CASE WHEN t.reads IS NULL THEN false ELSE t.traits_of_reads <> outbox.traits_of(t.reads, is_read => true) END
-          FROM (SELECT t.table_identity = outbox.identity_of(target) AS is_original OFFSET 0) AS tracked);
+CREATE OR REPLACE FUNCTION outbox.has_other_columns(target regclass, t outbox.tracking) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN (SELECT ARRAY(SELECT (CASE WHEN is_original THEN number END, name, CASE WHEN outbox.is_built_in(type) THEN type END, mark)::text
+                           FROM unnest(t.columns))
+                <> ARRAY(SELECT (CASE WHEN is_original THEN attnum END, attname, CASE WHEN outbox.is_built_in(atttypid) THEN atttypid END,
+                                 outbox.mark_in(attoptions))::text
+                           FROM pg_attribute WHERE attrelid = target AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v'
+                          ORDER BY attnum)
+                OR CASE WHEN t.reads IS NULL THEN false ELSE t.traits_of_reads <> outbox.traits_of(t.reads, is_read => true) END
+              FROM (SELECT t.table_identity = outbox.identity_of(target) AS is_original OFFSET 0) AS tracked);
+END $$;
 
 -- The tracking that the next write would use. It is null if the table has lost its rule.
 CREATE OR REPLACE FUNCTION outbox.next_tracking(target regclass, function regprocedure) RETURNS outbox.tracking

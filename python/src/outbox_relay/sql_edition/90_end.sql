@@ -8,6 +8,8 @@ EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(oid::regprocedure::text,
 
 -- Security advisors, such as Supabase's, report each function without a search_path. All helpers inherit a safe one, so this only
 -- quiets them. It leaves out those that run for each event, because a setting costs each call, and prevents inlining.
+-- A SQL function with a setting is planned again for each query that calls it. So the helpers that run for each column are in
+-- PL/pgSQL, which keeps its plans.
 EXECUTE (SELECT coalesce(string_agg(format('ALTER FUNCTION %s SET search_path = pg_catalog, pg_temp', oid::regprocedure), ';'), '')
            FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
             AND NOT EXISTS (SELECT FROM unnest(proconfig) AS s WHERE s ^@ 'search_path=')
