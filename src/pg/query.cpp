@@ -1,6 +1,9 @@
+#include "pg/kept_plans.hpp"
 #include "pg/option_limits.hpp"
 #include "pg/temporary_memory.hpp"
 #include "pg/typed_query.hpp"
+
+#include <map>
 
 extern "C" {
 #include "commands/trigger.h"
@@ -22,6 +25,7 @@ namespace outbox::pg {
 namespace {
 
 bool in_callers_snapshot = false;
+int keepers_of_plans = 0;
 
 constexpr int64 postgres_epoch = int64{POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE} * USECS_PER_DAY;
 
@@ -140,8 +144,19 @@ RawResult run(const char *statement, SPIPlanPtr *kept, const Arguments &argument
     return result;
 }
 
+SPIPlanPtr *place_for_plan(const char *statement, const Arguments &arguments)
+{
+    static std::map<std::string, SPIPlanPtr> plans;
+    std::string key = statement;
+    for (const Argument &argument : arguments)
+        key.append(argument.is_array ? " []" : " ").append(std::to_string(argument.type));
+    return &plans[key];
+}
+
 RawResult run(const char *statement, SPIPlanPtr *kept, const Arguments &arguments, std::span<const Oid> columns = {})
 {
+    if (kept == nullptr && keepers_of_plans > 0)
+        kept = place_for_plan(statement, arguments);
     MemoryContext context = CurrentMemoryContext;
     return call([&] { return run(statement, kept, arguments, columns, context); });
 }
@@ -287,6 +302,15 @@ void store_row(FunctionCallInfo fcinfo, const Row &row)
         AttInMetadata *types = TupleDescGetAttInMetadata(result->setDesc);
         tuplestore_puttuple(result->setResult, BuildTupleFromCStrings(types, const_cast<char **>(texts.data())));
     });
+}
+
+KeptPlans::KeptPlans()
+{
+    ++keepers_of_plans;
+}
+KeptPlans::~KeptPlans()
+{
+    --keepers_of_plans;
 }
 
 CallersSnapshot::CallersSnapshot()

@@ -47,15 +47,27 @@ void check_list(const Option &option, std::string_view foreign_wildcards)
 }
 
 // Those of the rules, and those that have a registered schema. Empty if there is no rule.
-std::vector<std::string> known_types()
+// Finding them takes a query for each rule, so a session does that again only if a row that they come from has changed.
+const std::vector<std::string> &known_types()
 {
-    std::vector<std::string> types;
+    static pg::Query<pg::Value> select_version(R"sql(
+        SELECT md5(string_agg(version, ' ')) FROM (
+            SELECT concat(tgrelid::regclass, xmin, ctid) FROM pg_trigger WHERE tgfoid = 'outbox.capture()'::regprocedure
+            UNION ALL SELECT concat(xmin, ctid) FROM outbox.schema_history) AS sources (version))sql");
+    static pg::Value known_version;
+    static std::vector<std::string> types;
     log::as_owner([&] {
+        pg::Value version = std::get<0>(select_version().at(0));
+        if (version == known_version)
+            return;
+        std::vector<std::string> found;
         for (const auto &[type] : pg::select<std::string>(R"sql(
                 SELECT event_type FROM outbox.rules, outbox.captured_types_of(target)
                  UNION SELECT jsonb_object_keys(event_types) FROM outbox.schema_history WHERE EXISTS (TABLE outbox.rules)
                  ORDER BY 1)sql"))
-            types.push_back(pg::utf8(type));
+            found.push_back(pg::utf8(type));
+        types = std::move(found);
+        known_version = std::move(version);
     });
     return types;
 }
@@ -112,7 +124,7 @@ void notice_unmatched_types(const std::string &json)
     const std::vector<std::string> patterns = type_patterns(json);
     if (patterns.empty())
         return;
-    const std::vector<std::string> types = known_types();
+    const std::vector<std::string> &types = known_types();
     int notices = 0;
     for (const std::string &pattern : patterns) {
         pg::call([] { CHECK_FOR_INTERRUPTS(); });

@@ -5,6 +5,7 @@
 #include "log/write/append.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
+#include "pg/kept_plans.hpp"
 #include "pg/modules.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/query.hpp"
@@ -218,6 +219,7 @@ bool check_tenant_change(const std::string &name, const std::string &old_options
 // These two are called with the user's rights, which decide about the role of a transform. They return JSON.
 std::string create_webhook(const std::string &name, const std::string &url, const std::string &options)
 {
+    const pg::KeptPlans kept_plans;
     require_object(options);
     const std::string trimmed_url = pg::select_value(R"sql(SELECT btrim($1, E' \t\r\n'))sql", {url});
     std::string kept = pg::select_value("SELECT $1::jsonb - '{secret, auth}'::text[]", {options});
@@ -247,6 +249,7 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
 
 std::string alter_webhook(const std::string &name, const std::string &changes)
 {
+    const pg::KeptPlans kept_plans;
     require_object(changes);
     std::int64_t id = 0;
     std::string old_url;

@@ -61,7 +61,11 @@ def test_a_pattern_for_a_verb_wins_over_one_for_a_table_and_a_misspelled_one_get
     with pg.connect() as session:
         session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
         session.execute("""SELECT outbox.alter_webhook('w', '{"requests": {"documents.delete": "DELETE /d/{entity_id}"}}')""")
-    assert notices == ['no rule makes events that match "documents.delete"']
+        assert notices == ['no rule makes events that match "documents.delete"']
+        for verb in "delete", "removed":        # the session must not keep the former types
+            session.execute("SELECT outbox.alter_rule('documents', %s)", (json.dumps({"verbs": {"delete": verb}}),))
+            session.execute("""SELECT outbox.alter_webhook('w', '{"event_types": "documents.delete"}')""")
+    assert notices.count('no rule makes events that match "documents.delete"') == 2
 
 
 def test_a_waiting_event_has_every_field_of_a_new_path_and_no_delete_is_sent_with_an_empty_one(pg, receiver):
