@@ -41,12 +41,18 @@ std::shared_ptr<const relay::RelayOptions> parsed_options(const std::string &nam
     return options;
 }
 
-void require_membership(const ConsumerRelay &relay)
+Oid consumer_role(const ConsumerRelay &relay)
 {
     const std::string role = relay::in_database(relay.options->consumer);
-    const Oid role_id = pg::call([&] { return get_role_oid(role.c_str(), true); });
-    if (pg::call([&] { return superuser() || (OidIsValid(role_id) && has_privs_of_role(GetUserId(), role_id)); }))
+    return pg::call([&] { return get_role_oid(role.c_str(), true); });
+}
+
+void require_membership(const ConsumerRelay &relay)
+{
+    if (may_receive(relay))
         return;
+    const std::string role = relay::in_database(relay.options->consumer);
+    const Oid role_id = consumer_role(relay);
     throw pg::Error("permission denied to receive from relay \"" + relay.name + "\"", ERRCODE_INSUFFICIENT_PRIVILEGE,
                     OidIsValid(role_id) ? "Only members of role \"" + role + "\" can receive its events."
                                         : "Its option \"consumer\" names role \"" + role +
@@ -54,6 +60,12 @@ void require_membership(const ConsumerRelay &relay)
 }
 
 } // namespace
+
+bool may_receive(const ConsumerRelay &relay)
+{
+    const Oid role_id = consumer_role(relay);
+    return pg::call([&] { return superuser() || (OidIsValid(role_id) && has_privs_of_role(GetUserId(), role_id)); });
+}
 
 void become_owner()
 {

@@ -43,5 +43,7 @@ void write_as_owner(const std::function<void()> &body);
 
 // Throws pg::Error unless the relay exists, and the current user is its consumer. It leaves no lock behind.
 ConsumerRelay open_relay(const std::string &name);
+// Whether the current user is a member of its consumer role.
+bool may_receive(const ConsumerRelay &relay);
 
 } // namespace outbox::consumer

@@ -52,7 +52,8 @@ class Receiver {
              std::shared_ptr<const Statement> statement)
         : max_events_(max_events), deadline_(Clock::now() + wait), statement_(std::move(statement))
     {
-        open(name);
+        if (!reuse_last_relay(name))
+            open(name);
     }
 
     const Batch *run();
@@ -81,6 +82,7 @@ class Receiver {
         bool lacks_slots = false;
     };
 
+    bool reuse_last_relay(const std::string &name);
     void open(const std::string &name);
     void reopen_with_slots();
     Survey survey();
@@ -98,6 +100,21 @@ class Receiver {
     std::uint32_t relay_changes_ = 0;
     std::vector<Lane> lanes_;
 };
+
+// The relay that this session has last read a lane of, and relay::relay_changes() at that time.
+std::optional<std::pair<ConsumerRelay, std::uint32_t>> last_relay;
+
+// read() loads the relay in any case, and starts over if it differs. A call that has not come to read() checks nothing,
+// so it leaves no relay for the next one.
+bool Receiver::reuse_last_relay(const std::string &name)
+{
+    auto last = std::exchange(last_relay, std::nullopt);
+    if (!last || last->first.name != name || last->second != relay::relay_changes() || !may_receive(last->first))
+        return false;
+    std::tie(relay_, relay_changes_) = std::move(*last);
+    lanes_.resize(relay_.lanes);
+    return true;
+}
 
 void Receiver::open(const std::string &name)
 {
@@ -269,6 +286,7 @@ std::optional<Batch> Receiver::read(int number)
         open(std::string(relay_.name));
         return std::nullopt;
     }
+    last_relay = {relay_, relay_changes_};
     lanes_[number].start_over(false);
     const relay::RegistryLock lock;
     const SharedLane shared = shared_lane(relay_, number);

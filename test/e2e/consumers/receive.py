@@ -42,6 +42,21 @@ def test_each_client_gets_its_own_lane_and_no_worker_is_started(pg, connect):
     assert pg.pids("outbox_relay lane") == []
 
 
+@pytest.mark.parametrize("change, error", [
+    ("REVOKE readers FROM reader", "permission denied to receive"),
+    ("""UPDATE outbox.relay SET options = '{"consumer": "postgres"}' WHERE name = 'own'""", "permission denied to receive"),
+    ("SELECT outbox.force_drop_relay('own')", "does not exist")])
+def test_a_session_that_has_received_notices_when_it_no_longer_may(pg, change, error):
+    pg.execute("""CREATE ROLE readers; CREATE ROLE reader LOGIN IN ROLE readers; GRANT USAGE ON SCHEMA outbox TO reader;
+                  SELECT outbox.create_relay('own', '{"consumer": "readers"}')""")
+    with pg.connect(user="reader") as session:
+        for _ in range(3):
+            session.execute("SELECT FROM outbox.receive('own')")
+        pg.execute(change + "; SELECT outbox.emit('t', '{}')")
+        with pytest.raises(psycopg.Error, match=error):
+            session.execute("SELECT FROM outbox.receive('own')")
+
+
 def test_lanes_take_turns(pg, connect):
     create_relay(pg, lanes=4)
     handlers.emit(pg, 100, 10)
