@@ -44,13 +44,15 @@ COMMENT ON VIEW outbox.scheduled IS
     'The events that wait for their time. The privilege DELETE allows cancelling and replacing those of all roles.';
 
 CREATE OR REPLACE FUNCTION outbox.schedule_problems(max_delay interval) RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     SELECT 'failing', 'scheduled events late', NULL, NULL::smallint,
            format('the oldest has been due since %s: %s', deliver_at,
                   coalesce((SELECT min(query) FROM pg_stat_activity
                              WHERE backend_type = 'outbox_relay scheduler' AND datname = current_database()),
                            'the scheduler is not running'))
       FROM (SELECT min(deliver_at) FROM outbox.scheduled_event) AS oldest (deliver_at)
-     WHERE deliver_at < clock_timestamp() - max_delay AND NOT pg_is_in_recovery()
-$$;
+     WHERE deliver_at < clock_timestamp() - max_delay AND NOT pg_is_in_recovery();
+END $$;
 COMMENT ON FUNCTION outbox.schedule_problems IS 'Internal. The part of outbox.problems() that concerns scheduled events.';

@@ -24,7 +24,10 @@ COMMENT ON FUNCTION outbox.is_stalled IS
     'Internal. Whether nothing has succeeded for a while, because of an outage, or of a failing event that others wait behind.';
 
 CREATE OR REPLACE FUNCTION outbox.lane_status(max_delay interval, lanes outbox.stat_relay[]) RETURNS SETOF outbox.status
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+#variable_conflict use_column
+BEGIN
+    RETURN QUERY
     WITH lanes AS MATERIALIZED (
         SELECT s.*, o.*, r.relay_id, r.lanes, greatest(r.created_at, r.resumed_at) AS started_at, outbox.relay_kind(r.options) AS kind,
                f.failures, f.last_at AS failed_at, f.cause,
@@ -87,8 +90,8 @@ CREATE OR REPLACE FUNCTION outbox.lane_status(max_delay interval, lanes outbox.s
     SELECT 'relay', relay, lane, 'degraded', 'working', 'sender failed', failed_at, oldest_pending, backlog, true,
            format('at %s, %s (failures: %s)', date_trunc('second', failed_at), cause, failures)
       FROM lanes
-     WHERE failed_at > clock_timestamp() - max_delay AND NOT lacks_sender
-$$;
+     WHERE failed_at > clock_timestamp() - max_delay AND NOT lacks_sender;
+END $$;
 COMMENT ON FUNCTION outbox.lane_status IS 'Internal. The part of outbox.relay_status() that concerns these lanes and their senders.';
 
 -- Unroutable events do not feed the failure policy, so the same evidence is taken from the parked events: several keys, or one
@@ -130,7 +133,9 @@ CREATE OR REPLACE FUNCTION outbox.unroutable_advice(protocol text, has_exchange 
 COMMENT ON FUNCTION outbox.unroutable_advice IS 'Internal. What to do about unroutable events, in the terms of their broker.';
 
 CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF outbox.status
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     WITH lanes AS MATERIALIZED (
         SELECT s AS stats, s.* FROM outbox.stat_relay AS s WHERE NOT pg_is_in_recovery()
     ), of_lanes AS MATERIALIZED (
@@ -199,12 +204,14 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
     SELECT 'relay', name, NULL, 'degraded', 'working', 'queue not watched', NULL, oldest, events, true, detail
       FROM relays
      WHERE state IN ('idle', 'relaying', 'throttled') AND detail IS NOT NULL
-       AND name IN (SELECT relay FROM outbox.queue_stats() WHERE messages IS NULL)
-$$;
+       AND name IN (SELECT relay FROM outbox.queue_stats() WHERE messages IS NULL);
+END $$;
 COMMENT ON FUNCTION outbox.relay_status IS 'Internal. The part of outbox.destination_status() that concerns relays.';
 
 CREATE OR REPLACE FUNCTION outbox.inbox_status(max_delay interval) RETURNS SETOF outbox.status
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     WITH inboxes AS MATERIALIZED (
         SELECT s.*, i.inbox_id, failing_since, age, oldest_parked < clock_timestamp() - max_delay AS has_late_events,
                state NOT IN ('idle', 'relaying', 'paused')
@@ -234,13 +241,16 @@ CREATE OR REPLACE FUNCTION outbox.inbox_status(max_delay interval) RETURNS SETOF
                  WHEN dead > 0 OR has_late_events THEN 'degraded' ELSE 'ok' END, oldest_parked,
             format('%s dead and %s parked events: see outbox.inbox_parked%s', dead, parked, '; last error: ' || last_error))
            ) AS p (condition, problem, present, severity, since, detail)
-     WHERE p.present
-$$;
+     WHERE p.present;
+END $$;
 COMMENT ON FUNCTION outbox.inbox_status IS 'Internal. The part of outbox.destination_status() that concerns inboxes.';
 
 -- The rows name no error, because it is slow to look up the last errors of thousands of webhooks.
+-- The plan may be from a time when the tables were empty, and must not scan them for each webhook.
 CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SETOF outbox.status
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    RETURN QUERY
     WITH webhooks AS MATERIALIZED (
         SELECT webhook_id, name, options, state, since, w.backlog, w.dead, w.dropped_at, deletes_nothing, held_at,
                outbox.is_critical(options) OR held_at IS NOT NULL AS critical, least(k.oldest, d.queued_at) AS oldest,
@@ -297,13 +307,15 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
            UNION ALL
            SELECT 'losing', 'webhook overflow', dropped_at, dropped_at IS NOT NULL, state <> 'paused', false
            ) AS p (condition, problem, since, present, pages, is_minor)
-     WHERE p.present
-$$;
+     WHERE p.present;
+END $$;
 COMMENT ON FUNCTION outbox.webhook_status IS 'Internal. The part of outbox.destination_status() that concerns webhooks.';
 
 -- Pages from three quarters of keep_for on, even for a paused destination, and until the events are delivered.
 CREATE OR REPLACE FUNCTION outbox.source_status() RETURNS SETOF outbox.status
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     SELECT 'pull', target::text, NULL::smallint, 'failing', 'losing', 'source soon deletes', since, NULL::timestamptz, NULL::bigint, true,
            format('events have been pending for %s, and the source %s', date_trunc('second', clock_timestamp() - since),
                   CASE WHEN is_expired THEN 'no longer keeps them' ELSE 'keeps them for ' || justify_hours(keep_for) END)
@@ -326,12 +338,14 @@ CREATE OR REPLACE FUNCTION outbox.source_status() RETURNS SETOF outbox.status
     SELECT 'pull', target::text, NULL, 'failing', 'losing', 'handlers missed events', gap_found_at, NULL, NULL, true,
            format('found at %s, because another server has run them: outbox.resume_destination(''pull'', %L) clears this report',
                   date_trunc('second', gap_found_at), target)
-      FROM outbox.pull JOIN outbox.pull_source USING (pull_id) WHERE gap_found_at IS NOT NULL
-$$;
+      FROM outbox.pull JOIN outbox.pull_source USING (pull_id) WHERE gap_found_at IS NOT NULL;
+END $$;
 COMMENT ON FUNCTION outbox.source_status IS 'Internal. The part of outbox.pull_status() that concerns the SQL edition at a source.';
 
 CREATE OR REPLACE FUNCTION outbox.pull_status(max_delay interval) RETURNS SETOF outbox.status
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     SELECT 'pull', s.source, NULL::smallint, CASE WHEN p.failing THEN 'failing' ELSE 'degraded' END, p.condition, p.problem,
            CASE p.condition WHEN 'stalled' THEN clock_timestamp() - s.lag WHEN 'paused' THEN s.since END, NULL::timestamptz, NULL::bigint, true, p.detail
       FROM outbox.pull_stats() AS s
@@ -352,33 +366,38 @@ CREATE OR REPLACE FUNCTION outbox.pull_status(max_delay interval) RETURNS SETOF 
            LATERAL (SELECT clock_timestamp() - pg_postmaster_start_time()) AS a (age)
      WHERE d.kind = 'pull' AND NOT restored AND age > least(max_delay, '10 seconds') AND NOT pg_is_in_recovery()
     UNION ALL
-    SELECT * FROM outbox.source_status() WHERE NOT pg_is_in_recovery()
-$$;
+    SELECT * FROM outbox.source_status() WHERE NOT pg_is_in_recovery();
+END $$;
 COMMENT ON FUNCTION outbox.pull_status IS 'Internal. The part of outbox.destination_status() that concerns adopted foreign tables.';
 
 -- No retry helps, so this pages immediately, also for a tenant's webhook.
 CREATE OR REPLACE FUNCTION outbox.role_status() RETURNS SETOF outbox.status
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     SELECT kind, name, NULL::smallint, CASE WHEN paused OR restored THEN 'degraded' ELSE 'failing' END, 'stalled', 'role needed',
            NULL::timestamptz, NULL::timestamptz, NULL::bigint, true,
            format('%s would run as a superuser, but role "%s" can replace it: call outbox.alter_%s(%L, %L)',
                   function, owner, kind, name, jsonb_build_object('role', owner))
-      FROM outbox.roles_needed() JOIN outbox.destination_state USING (kind, name)
-$$;
+      FROM outbox.roles_needed() JOIN outbox.destination_state USING (kind, name);
+END $$;
 COMMENT ON FUNCTION outbox.role_status IS 'Internal. The part of outbox.destination_status() that concerns the roles of handlers and transforms.';
 
 -- However many tenants' endpoints are down, the operator's own trouble comes before them.
 CREATE OR REPLACE FUNCTION outbox.destination_status(max_delay interval DEFAULT '5 minutes', of_kind text DEFAULT NULL)
     RETURNS SETOF outbox.status
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+    RETURN QUERY
     SELECT * FROM (SELECT * FROM outbox.relay_status(max_delay) WHERE coalesce(of_kind = 'relay', true)
-                   UNION ALL SELECT * FROM outbox.inbox_status(max_delay) WHERE coalesce(of_kind = 'inbox', true)
-                   UNION ALL SELECT * FROM outbox.webhook_status(max_delay) WHERE coalesce(of_kind = 'webhook', true)
-                   UNION ALL SELECT * FROM outbox.pull_status(max_delay) WHERE coalesce(of_kind = 'pull', true)
-                   UNION ALL SELECT * FROM outbox.role_status() WHERE coalesce(of_kind = kind, true)) AS s
+                   UNION ALL SELECT * FROM outbox.inbox_status(max_delay) WHERE coalesce(of_kind = 'inbox', true) AND EXISTS (TABLE outbox.inbox)
+                   UNION ALL SELECT * FROM outbox.webhook_status(max_delay) WHERE coalesce(of_kind = 'webhook', true) AND EXISTS (TABLE outbox.webhook)
+                   UNION ALL SELECT * FROM outbox.pull_status(max_delay) WHERE coalesce(of_kind = 'pull', true) AND EXISTS (TABLE outbox.pull)
+                   UNION ALL SELECT * FROM outbox.role_status() WHERE coalesce(of_kind = kind, true)
+                         AND EXISTS (SELECT FROM outbox.destination_state WHERE options ? 'role' AND coalesce(of_kind = kind, true))) AS s
      ORDER BY array_position('{failing, degraded, ok}', severity), is_critical AND condition NOT IN ('paused', 'working') DESC,
               array_position('{losing, stalled, late, retrying, paused, working}', condition), backlog DESC NULLS LAST,
-              kind, name, lane, problem DESC
-$$;
+              kind, name, lane, problem DESC;
+END $$;
 COMMENT ON FUNCTION outbox.destination_status IS
     'Internal. Returns what is wrong with each destination, worst first. Its first row is its status, and a healthy one has no row.';

@@ -9,7 +9,9 @@ COMMENT ON FUNCTION outbox.relay_problems IS
     'Internal. The part of outbox.problems() that concerns lanes, their senders and their parked events.';
 
 CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     SELECT 'degraded', 'capture failures', NULL, NULL::smallint, format('%s changes went on without their events: outbox.reconcile() emits them', count(*))
       FROM outbox.capture_failure
     HAVING count(*) > 0
@@ -45,8 +47,8 @@ CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.probl
                   '; ' || outbox.largest_overflow())
       FROM outbox.free_disk_space('outbox.event_0') AS free,
            (SELECT sum(pg_column_size(events)) FROM outbox.webhook_overflow WHERE stored_at > now() - interval '1 day') AS day (added)
-     WHERE free < greatest(4 * 1024 * 1024, added)
-$$;
+     WHERE free < greatest(4 * 1024 * 1024, added);
+END $$;
 COMMENT ON FUNCTION outbox.database_problems IS 'Internal. The part of outbox.problems() that concerns capture and retention.';
 
 -- Other pauses never page, because someone has chosen them. Nor does the short wait after a promotion.
@@ -59,7 +61,7 @@ CREATE OR REPLACE FUNCTION outbox.server_copy_problems() RETURNS SETOF outbox.pr
                   CASE WHEN current_setting('outbox_relay.restore_mark') <> '-1'
                        THEN ': if this server replaces the original, call outbox.resume_restored()' END)
       FROM outbox.paused_by_restore AS p JOIN outbox.destination_state AS s USING (id) JOIN outbox.destinations AS d USING (kind, name)
-     WHERE EXISTS (TABLE outbox.paused_by_restore) AND NOT s.paused AND d.state = 'paused'
+     WHERE NOT s.paused AND d.state = 'paused'
     HAVING count(*) > 0
 $$;
 COMMENT ON FUNCTION outbox.server_copy_problems IS 'Internal. The part of outbox.problems() that concerns a server that is a copy.';
@@ -76,7 +78,9 @@ COMMENT ON FUNCTION outbox.inbox_problems IS 'Internal. The part of outbox.probl
 
 -- One row per relay, because the metric of problems has no label for the queue.
 CREATE OR REPLACE FUNCTION outbox.queue_problems() RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     WITH queues (id, name, queue) AS (
         SELECT relay_id, name, watched #>> '{}'
           FROM outbox.relay, jsonb_path_query(options, 'lax $.watch_queues[*]') AS watched
@@ -90,12 +94,14 @@ CREATE OR REPLACE FUNCTION outbox.queue_problems() RETURNS SETOF outbox.problem
     SELECT 'degraded', 'dead letters in broker', name, NULL::smallint, string_agg(format('%s in queue "%s.dlq"', messages, queue), ', ' ORDER BY queue)
       FROM queues, outbox.dead_letter_depth(id, queue || '.dlq') AS messages
      WHERE messages > 0
-     GROUP BY name
-$$;
+     GROUP BY name;
+END $$;
 COMMENT ON FUNCTION outbox.queue_problems IS 'Internal. The part of outbox.problems() that concerns the dead-letter queues of relays.';
 
 CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     -- There can be thousands, so each problem has one row, which names the worst.
     SELECT severity, problem, NULL, NULL::smallint,
            concat(format('%s of the webhooks in outbox.webhooks, such as "%s"', webhooks, name), ': ' || detail,
@@ -108,13 +114,15 @@ CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS S
                        THEN '; ' || outbox.largest_overflow() END)
       FROM (SELECT DISTINCT ON (problem) severity, problem, name, oldest_pending, detail, count(*) OVER (PARTITION BY problem) AS webhooks
               FROM outbox.destination_status(max_delay, 'webhook') WITH ORDINALITY
-             WHERE severity <> 'ok' ORDER BY problem, ordinality) AS worst
-$$;
+             WHERE severity <> 'ok' ORDER BY problem, ordinality) AS worst;
+END $$;
 COMMENT ON FUNCTION outbox.webhook_problems IS 'Internal. The part of outbox.problems() that concerns webhooks.';
 
 -- A later job with the same table and receiver replaces a failed one, whatever its filter, which may have been the fault.
 CREATE OR REPLACE FUNCTION outbox.job_problems() RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     SELECT 'degraded', 'job failed', NULL, NULL::smallint, format('%s of the jobs in outbox.jobs, such as job %s', count(*), min(job_id))
       FROM outbox.job AS j
      WHERE state = 'failed' AND dismissed_at IS NULL
@@ -122,12 +130,14 @@ CREATE OR REPLACE FUNCTION outbox.job_problems() RETURNS SETOF outbox.problem
                         WHERE later.job_id > j.job_id AND later.relay_id = j.relay_id
                           AND later.state <> 'cancelled'
                           AND (later.target, later.webhook_id) IS NOT DISTINCT FROM (j.target, j.webhook_id))
-    HAVING count(*) > 0
-$$;
+    HAVING count(*) > 0;
+END $$;
 COMMENT ON FUNCTION outbox.job_problems IS 'Internal. The part of outbox.problems() that concerns backfills and replays.';
 
 CREATE OR REPLACE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     SELECT 'degraded', 'no keeper', NULL, NULL::smallint,
            'no lane is started in this database: see outbox_relay.databases, outbox_relay.max_lanes and the server''s log'
      WHERE NOT pg_is_in_recovery() AND current_setting('outbox_relay.restore_mark') <> '-1'
@@ -146,8 +156,8 @@ CREATE OR REPLACE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SE
                   count(*), min(concat(kind, ' ' || name, '/' || lane)), date_trunc('second', max(waited)), max(processes_needed))
       FROM outbox.workers()
      WHERE waited > least(max_delay, '30 seconds')
-    HAVING count(*) > 0
-$$;
+    HAVING count(*) > 0;
+END $$;
 COMMENT ON FUNCTION outbox.worker_problems IS
     'Internal. The part of outbox.problems() that concerns the keeper, its settings and worker slots.';
 

@@ -2,7 +2,9 @@
 -- Problems of the triggers that capture changes.
 
 CREATE OR REPLACE FUNCTION outbox.lost_trigger_problems() RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     WITH present AS (
         SELECT tgrelid::regclass AS target, tgname AS trigger_name, tgtype & 1 = 1 AS is_for_rows
           FROM pg_trigger WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc)
@@ -26,8 +28,8 @@ CREATE OR REPLACE FUNCTION outbox.lost_trigger_problems() RETURNS SETOF outbox.p
            format('a trigger is missing from %s of the tracked or adopted tables, such as %s',
                   count(DISTINCT target), (array_agg(format('"%s" on %s', trigger_name, target) ORDER BY target::text, trigger_name))[1])
       FROM lost
-    HAVING count(*) > 0
-$$;
+    HAVING count(*) > 0;
+END $$;
 COMMENT ON FUNCTION outbox.lost_trigger_problems IS
     'Internal. The part of outbox.problems() that concerns triggers that were dropped, replaced or renamed.';
 
@@ -51,7 +53,9 @@ $$;
 COMMENT ON FUNCTION outbox.is_compatibility_view IS 'Internal. Whether a view with a name from outbox.vacated_name shows captured rows.';
 
 CREATE OR REPLACE FUNCTION outbox.replaced_table_problems() RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     SELECT 'failing', 'capture disabled', NULL, NULL::smallint,
            format('%s has replaced %s of the %s, such as %s: %s, or call outbox.untrack()',
                   CASE WHEN is_view THEN 'a view' ELSE 'a table without triggers' END, count(*),
@@ -67,13 +71,15 @@ CREATE OR REPLACE FUNCTION outbox.replaced_table_problems() RETURNS SETOF outbox
                                                        ELSE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc) END)
        AND (NOT is_list OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = source AND tgfoid = 'outbox.capture'::regproc))
        AND NOT (is_view AND outbox.is_compatibility_view(c.oid, source, is_list))
-     GROUP BY is_list, is_view
-$$;
+     GROUP BY is_list, is_view;
+END $$;
 COMMENT ON FUNCTION outbox.replaced_table_problems IS
     'Internal. The part of outbox.problems() that concerns tables and views that have taken the name of a captured table.';
 
 CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     WITH triggers AS (
         -- Rows lie in the partitions, which have their own copies of a row trigger.
         SELECT tgrelid::regclass AS target, tgenabled
@@ -127,6 +133,6 @@ CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.proble
       FROM triggers
      WHERE tgenabled = 'O' AND EXISTS (SELECT FROM subscribed)
        AND (target IN (TABLE subscribed) OR EXISTS (SELECT FROM pg_partition_ancestors(target) WHERE relid IN (TABLE subscribed)))
-    HAVING count(*) > 0
-$$;
+    HAVING count(*) > 0;
+END $$;
 COMMENT ON FUNCTION outbox.trigger_problems IS 'Internal. The part of outbox.problems() that concerns triggers that do not fire.';

@@ -10,7 +10,9 @@ COMMENT ON FUNCTION outbox.imminent_expiry IS
 
 -- Thousands of destinations can share a certificate, so each is read once, and one row names the first to expire.
 CREATE OR REPLACE FUNCTION outbox.certificate_problems() RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     WITH users (kind, name, source) AS (
         SELECT 'webhook', name, auth ->> 'certificate' FROM outbox.webhook WHERE auth ? 'certificate' AND paused_at IS NULL
         UNION ALL
@@ -23,6 +25,6 @@ CREATE OR REPLACE FUNCTION outbox.certificate_problems() RETURNS SETOF outbox.pr
     SELECT 'degraded', 'certificate expires', NULL, NULL::smallint,
            format('%s of the destinations, such as %s "%s", whose client certificate %s at %s', sum(users) OVER (), kind, name,
                   CASE WHEN expiry < clock_timestamp() THEN 'expired' ELSE 'expires' END, expiry)
-      FROM certificates WHERE expiry IS NOT NULL ORDER BY expiry, kind, name LIMIT 1
-$$;
+      FROM certificates WHERE expiry IS NOT NULL ORDER BY expiry, kind, name LIMIT 1;
+END $$;
 COMMENT ON FUNCTION outbox.certificate_problems IS 'Internal. The part of outbox.problems() that concerns client certificates.';

@@ -2,7 +2,9 @@
 -- Problems of tables whose rows lie in inheritance children, which get no copy of their parent's triggers.
 
 CREATE OR REPLACE FUNCTION outbox.inheritance_problems() RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     WITH captured AS (
         SELECT tgrelid FROM pg_trigger WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc) AND tgtype & 1 = 1
     ), children AS (
@@ -22,6 +24,6 @@ CREATE OR REPLACE FUNCTION outbox.inheritance_problems() RETURNS SETOF outbox.pr
        FROM pg_trigger
       WHERE tgfoid = 'outbox.capture_list'::regproc AND tgconstrrelid <> 0
         AND (tgrelid IN (SELECT parent FROM children) OR outbox.is_hypertable(tgrelid))
-      ORDER BY oid LIMIT 1)
-$$;
+      ORDER BY oid LIMIT 1);
+END $$;
 COMMENT ON FUNCTION outbox.inheritance_problems IS 'Internal. The part of outbox.problems() that concerns inheritance children.';

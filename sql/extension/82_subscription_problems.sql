@@ -134,12 +134,14 @@ $$;
 COMMENT ON FUNCTION outbox.unreplicated_problems IS 'Internal. Reports the tables with capture triggers that are in no subscription.';
 
 CREATE OR REPLACE FUNCTION outbox.subscription_problems(max_delay interval) RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
     SELECT * FROM (SELECT * FROM outbox.apply_problems(max_delay)
                    UNION ALL SELECT * FROM outbox.copy_problems(max_delay)
                    UNION ALL SELECT * FROM outbox.mismatch_problems()
                    UNION ALL SELECT * FROM outbox.unreplicated_problems()) AS problems
      -- Most databases are no replicas, and need not plan these queries.
-     WHERE EXISTS (SELECT FROM pg_subscription_rel) OR (SELECT captures_replicated FROM outbox.installation)
-$$;
+     WHERE EXISTS (SELECT FROM pg_subscription_rel) OR (SELECT captures_replicated FROM outbox.installation);
+END $$;
 COMMENT ON FUNCTION outbox.subscription_problems IS 'Internal. The part of outbox.problems() that concerns logical replicas.';

@@ -1,16 +1,21 @@
 
 -- All problems together, and the status that follows from them.
+--
+-- Planning takes most of the time. So a part is called only if its subject exists, and the large ones are in PL/pgSQL, which keeps
+-- their plans for the session.
 
 CREATE OR REPLACE FUNCTION outbox.problems_with_kind(max_delay interval)
     RETURNS TABLE (kind text, severity text, problem text, relay text, lane smallint, detail text)
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+    RETURN QUERY
     SELECT 'relay', * FROM outbox.relay_problems(max_delay)
     UNION ALL SELECT 'relay', * FROM outbox.database_problems()
-    UNION ALL SELECT NULL, * FROM outbox.server_copy_problems()
-    UNION ALL SELECT 'inbox', * FROM outbox.inbox_problems(max_delay)
+    UNION ALL SELECT NULL, * FROM outbox.server_copy_problems() WHERE EXISTS (TABLE outbox.paused_by_restore)
+    UNION ALL SELECT 'inbox', * FROM outbox.inbox_problems(max_delay) WHERE EXISTS (TABLE outbox.inbox)
     UNION ALL SELECT 'relay', * FROM outbox.queue_problems()
-    UNION ALL SELECT 'pull', * FROM outbox.pull_problems(max_delay)
-    UNION ALL SELECT NULL, * FROM outbox.webhook_problems(max_delay)
+    UNION ALL SELECT 'pull', * FROM outbox.pull_problems(max_delay) WHERE EXISTS (TABLE outbox.pull)
+    UNION ALL SELECT NULL, * FROM outbox.webhook_problems(max_delay) WHERE EXISTS (TABLE outbox.webhook)
     UNION ALL SELECT NULL, * FROM outbox.certificate_problems()
     UNION ALL SELECT NULL, * FROM outbox.job_problems()
     UNION ALL SELECT NULL, * FROM outbox.schedule_problems(max_delay)
@@ -18,8 +23,8 @@ CREATE OR REPLACE FUNCTION outbox.problems_with_kind(max_delay interval)
     UNION ALL SELECT NULL, * FROM outbox.inheritance_problems()
     UNION ALL SELECT 'subscription', * FROM outbox.subscription_problems(max_delay)
     UNION ALL SELECT NULL, * FROM outbox.worker_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.citus_problems(max_delay)
-$$;
+    UNION ALL SELECT * FROM outbox.citus_problems(max_delay);
+END $$;
 COMMENT ON FUNCTION outbox.problems_with_kind IS
     'Internal. Returns outbox.problems(), and whether its column relay names a relay, inbox, pull or subscription.';
 
