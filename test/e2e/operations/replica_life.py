@@ -242,16 +242,19 @@ class Migration(migrations.Migration):
     dependencies, operations = {}, [migrations.{}]"""
 
 
-def test_the_steps_for_django_work_although_its_own_tables_are_published(servers):
+def test_the_steps_for_django_work_on_a_tuned_replica_although_its_own_tables_are_published(servers):
     source, replica = servers
     project = source.directory / "project"
     (project / "tracker/migrations").mkdir(parents=True)
     for name, text in {
             "manage.py": MANAGE, "tracker/models.py": "", "tracker/migrations/__init__.py": "",
             "tracker/migrations/0001_initial.py": MIGRATION.format([], """SeparateDatabaseAndState([], [migrations.CreateModel(
-                "Issue", [("id", models.IntegerField(primary_key=True))], {"db_table": "issues"})])"""),
+                "Issue", [("id", models.IntegerField(primary_key=True))], {"db_table": "issues"}),
+                migrations.AddIndex("Issue", models.Index(fields=["id"], name="by_name"))])"""),
             "tracker/migrations/0002_priority.py": MIGRATION.format(
-                [("tracker", "0001_initial")], 'AddField("Issue", "priority", models.IntegerField(default=3))')}.items():
+                [("tracker", "0001_initial")], '''AddField("Issue", "priority", models.IntegerField(default=3)),
+                migrations.RunSQL('ALTER INDEX "by_time" RENAME TO "recent";'),
+                migrations.RemoveIndex("Issue", "by_name")''')}.items():
         (project / name).write_text(text, encoding="utf-8")
     processes.own(project)
     environment = processes.environment(PATH=f"{source.bin}:/usr/bin:/bin", REPLICA=replica.dsn(user="app_owner"),
@@ -261,7 +264,9 @@ def test_the_steps_for_django_work_although_its_own_tables_are_published(servers
         processes.run(["bash", "-e", "-c", f'python() {{ {sys.executable} "$@"; }}\n{step}'], env=environment, cwd=project)
 
     shell("python manage.py migrate tracker 0001")
-    pair = Pair(source, replica)
+    pair = Pair(source, replica, TABLES + "; CREATE INDEX by_name ON issues (name); CREATE INDEX by_time ON issues (updated_at)")
+    pair.on_replica(steps("## Apply updates faster")[0])
+    assert replica.execute("SELECT indexname FROM pg_indexes WHERE tablename = 'issues'") == [("issues_pkey",)]
     source.execute("GRANT SELECT ON django_migrations TO relay; ALTER PUBLICATION outbox ADD TABLE django_migrations")
     pair.start()
     at_source, on_replica = steps("### With Django")
