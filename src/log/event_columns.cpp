@@ -20,7 +20,9 @@ EventColumns EventColumns::of(TupleDesc rows)
 {
     EventColumns columns;
     for (int i = 0; i < column_count; i++) {
-        const int number = SPI_fnumber(rows, names[i]); // below 1: there is none
+        // Each read of the log asks, and has the columns in this order.
+        const bool is_in_order = i < rows->natts && strcmp(NameStr(TupleDescAttr(rows, i)->attname), names[i]) == 0;
+        const int number = is_in_order ? i + 1 : SPI_fnumber(rows, names[i]); // below 1: there is none
         columns.places_[i] = static_cast<std::int16_t>(std::max(number, 0) - 1);
     }
     return columns;

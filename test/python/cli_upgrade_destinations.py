@@ -77,6 +77,20 @@ def test_each_own_limit_of_attempts_is_listed(make_server, command):
         ("attempt limits", 'relay "own"', "its max_attempts is 20")]
 
 
+def test_a_linger_that_had_no_effect_is_listed_and_can_be_removed(make_server, command):
+    pg = releases.install_catalog(make_server().start(), releases.LATEST)
+    with releases.as_released(pg) as session:
+        session.execute("""SELECT outbox.create_relay('single', '{"linger": 20}'), outbox.create_relay('none', '{"linger": 0}'),
+                                  outbox.create_relay('batches', '{"body": "batch", "linger": 20}')""")
+    command.use(pg)
+    result, = command.json("upgrade", "--check", code=7)
+    item, = result["items"]
+    assert (item["check"], item["object"]) == ("linger", 'relay "single"')
+    releases.update(pg)
+    pg.execute(item["keep"])
+    assert pg.value("SELECT options FROM outbox.relay WHERE name = 'single'") == {}
+
+
 def test_the_defaults_that_lose_events_or_their_order_are_listed(make_server, command):
     pg = make_server(outbox_relay__max_retained=5000, outbox_relay__dead_retention="7d")
     releases.install_catalog(pg.start(), releases.LATEST)

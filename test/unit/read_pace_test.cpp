@@ -41,5 +41,25 @@ TEST(ReadPace, TheReadsOfABacklogLeaveNoDebt)
     EXPECT_EQ(pace.next(), start + 4ms);
 }
 
+TEST(ReadPace, LingersOnlyAfterEvents)
+{
+    ReadPace pace(50ms);
+    pace.count_read(start, false);
+    EXPECT_LE(pace.next(), start);
+    pace.count_events(start);
+    EXPECT_EQ(pace.next(), start + 50ms);
+}
+
+TEST(ReadPace, ExpectsAnotherReadOnlyWhileEventsKeepComing)
+{
+    ReadPace pace;
+    pace.count_events(start);
+    EXPECT_LT(pace.expected_by(), start);
+    pace.count_events(start + 2ms);
+    EXPECT_EQ(pace.expected_by(), start + 12ms);
+    pace.count_events(start + 1s);
+    EXPECT_LT(pace.expected_by(), start);
+}
+
 } // namespace
 } // namespace outbox::relay

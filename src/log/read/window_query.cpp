@@ -41,16 +41,17 @@ namespace {
 // The rows of a transaction that is still running are in the index too. The bounds include them in one read at most,
 // or a bulk write would slow down every read until it commits.
 #define IN_WINDOW(or_running)                                                                                          \
-    " WHERE (xid >= pg_snapshot_xmax($1) AND xid < pg_snapshot_xmax($2)" or_running ")"                                \
+    " WHERE (xid >= $7 AND xid < $8" or_running ")"                                                                    \
     " AND pg_visible_in_snapshot(xid, $2)"
 #define FRESH(table, or_running)                                                                                       \
     "SELECT * FROM (SELECT * FROM " table IN_WINDOW(or_running) " OFFSET 0) AS event ORDER BY id LIMIT $5"
 #define OR_RUNNING " OR xid = ANY ($6)"
 
-// $1 done, $2 upper, $3 last, $4 outstanding, $5 rows, $6 the transactions that were running in done and have ended
-constexpr int parameter_count = 6;
-const Oid parameter_types[parameter_count] = {PG_SNAPSHOTOID,    PG_SNAPSHOTOID, INT8OID,
-                                              INT8MULTIRANGEOID, INT8OID,        XID8ARRAYOID};
+// $1 done, $2 upper, $3 last, $4 outstanding, $5 rows, $6 the transactions that were running in done and have ended,
+// $7 and $8 the xmax of done and upper, because the executor would set up a function call for each read
+constexpr int parameter_count = 8;
+const Oid parameter_types[parameter_count] = {PG_SNAPSHOTOID, PG_SNAPSHOTOID, INT8OID, INT8MULTIRANGEOID,
+                                              INT8OID,        XID8ARRAYOID,   XID8OID, XID8OID};
 
 struct Statement {
     Step step;
@@ -155,6 +156,8 @@ ParamListInfo parameters_of(const ChunkQuery &query, Datum current)
     if (query.step == Step::fresh) {
         set(2, current);
         set(6, ended_of(query.done_running, current));
+        set(7, DirectFunctionCall1(pg_snapshot_xmax, list->params[0].value));
+        set(8, DirectFunctionCall1(pg_snapshot_xmax, current));
     } else if (query.upper != nullptr) {
         set(2, from_text(PG_SNAPSHOTOID, query.upper));
         set(3, Int64GetDatum(query.last.value));

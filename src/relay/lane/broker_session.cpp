@@ -19,6 +19,7 @@ using transport::Clock;
 namespace {
 
 constexpr auto goodbye_limit = 200ms;
+constexpr auto longest_unread_confirm = 20ms; // the metrics count it as delay
 
 class BrokerSession final : public Session {
   public:
@@ -52,6 +53,7 @@ class BrokerSession final : public Session {
     }
     bool may_transform() const { return reason_ == WaitReason::events && transforms_.has_work(); }
     void transform();
+    Time outcomes_needed_at(Time now) const;
 
     Dispatcher dispatcher_;
     TransformStage transforms_{lane_.config, ledger_, dispatcher_, lane_.identity.relay_name};
@@ -118,6 +120,17 @@ void BrokerSession::transform()
     transforms_.apply(std::move(results), wall_now());
 }
 
+// Waking up costs more than taking a confirm. So while events keep coming, the lane takes the confirms when it wakes
+// for the next event. It does not if anything waits for them, such as the next event of a key.
+Intake::Time BrokerSession::outcomes_needed_at(Time now) const
+{
+    const bool is_all_sent = reason_ == WaitReason::events && claims_.unsettled() == dispatcher_.in_flight() &&
+                             !publisher_->wants_write() && !is_behind() && ledger_.parking().empty();
+    if (dispatcher_.in_flight() == 0 || !is_all_sent || yielding())
+        return Time::min();
+    return std::min(next_read_expected_by(), now + longest_unread_confirm);
+}
+
 void BrokerSession::wait(const Now &now)
 {
     const transport::Status &status = publisher_->status();
@@ -137,6 +150,10 @@ void BrokerSession::wait(const Now &now)
 
     const Time deadline =
         may_transform() ? now.steady : std::min(dispatcher_.next_deadline(reason_), standby_.next_poll(now.steady));
+    if (const Time needed_at = outcomes_needed_at(now.steady); needed_at > now.steady) {
+        skip_socket_ = false;
+        return wait_for_latch(sleep_time(std::min(deadline, needed_at), true, now), lane_.display.awaits());
+    }
     const bool woken = wait_set_.wait(publisher_->wants_write(),
                                       sleep_time(deadline, reason_ == WaitReason::events, now), lane_.display.awaits());
     // A commit that wakes an idle lane goes out first. Never twice in a row, because of heartbeats.

@@ -97,7 +97,8 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
     const RelayOptions &options = config.options;
     config.batch = {.events = static_cast<std::size_t>(options.batch_events),
                     .bytes = static_cast<std::size_t>(options.batch_body_size),
-                    .linger = std::chrono::milliseconds(options.linger)};
+                    .linger = std::chrono::milliseconds(options.linger.value_or(batch_linger))};
+    config.read_linger = std::chrono::milliseconds(options.body == Body::batch ? 0 : options.linger.value_or(0));
     config.max_rate = static_cast<double>(options.max_rate.value_or(0)) / config.lanes;
     config.batch_size = static_cast<std::size_t>(options.batch_size.value_or(settings::batch_size));
     config.max_in_flight = static_cast<std::size_t>(options.max_in_flight.value_or(settings::max_in_flight));

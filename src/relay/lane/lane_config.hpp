@@ -21,6 +21,7 @@ struct LaneConfig : FlowConfig {
     int lanes = 1;
     std::optional<log::Snapshot> limit; // nothing is read that is not visible in it (lanes_change.hpp)
     std::size_t batch_size = 0;
+    std::chrono::milliseconds read_linger{0}; // a batch lingers after it is read
     std::int64_t options_hash = 0;
     std::int64_t webhook_ca_stamp = 0;
     bool operator==(const LaneConfig &) const = default;

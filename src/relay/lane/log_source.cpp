@@ -171,6 +171,11 @@ bool LogSource::read(std::size_t room)
     caught_up_ = end == log::WindowReader::Chunk::all_read;
     read_at_ = now.steady;
     pace_.count_read(now.steady, passed.other_lanes);
+    if (!chunk_.empty())
+        pace_.count_events(now.steady);
+    // The next commit would only wake the lane to tell it that it has to linger.
+    if (chunk_.size() > 1 && lane_.config.read_linger.count() > 0)
+        lane_entry(lane_.slot).sleeping = false;
     // Without a record, the events passed over would count as backlog. So would the rest of a window that this read has
     // closed without finding another event.
     if (passed.filtered.total() > 0 || passed.other_lanes || reader_.at_limit() || has_open_window)

@@ -28,6 +28,7 @@ class LogSource {
     Time next_deadline() const;
     // There may be events that it can read now.
     bool has_unread() const;
+    Time next_read_expected_by() const { return pace_.expected_by(); }
     bool caught_up() const { return caught_up_; }
     const log::WindowReader &reader() const { return reader_; }
 
@@ -55,7 +56,7 @@ class LogSource {
     std::optional<log::Lookahead> lookahead_;
     LogProbes probes_;
     PollInterval poll_;
-    ReadPace pace_;
+    ReadPace pace_{lane_.config.read_linger};
     std::vector<Claim> chunk_;
     std::string checked_version_; // of the relay's row
     bool caught_up_ = false;

@@ -75,6 +75,7 @@ class Session : protected Intake {
     bool read();
     // The last read has left events in the log.
     bool is_behind() const { return !log_.caught_up(); }
+    Time next_read_expected_by() const { return log_.next_read_expected_by(); }
     // The session only waits for what is in flight: deliver() must send nothing new.
     bool yielding() const { return yielding_; }
     // The ledger reflects every change of the relay that has been committed.

@@ -41,6 +41,8 @@ struct HandlerOptions {
 inline constexpr int default_transform_timeout = 200; // milliseconds
 inline constexpr int max_transform_timeout = 5000;
 
+inline constexpr int batch_linger = 5; // milliseconds, by default
+
 struct RelayOptions {
     RelayKind kind = RelayKind::broker;
     HandlerOptions handler;
@@ -60,9 +62,9 @@ struct RelayOptions {
     Body body = Body::envelope;
     std::string source;                  // of CloudEvents, a URI reference; "": the log's UUID as a URN
     std::string app_id = "outbox_relay"; // "": not sent
-    int batch_events = 50;               // these three: of the body "batch"
+    int batch_events = 50;               // these two: of the body "batch"
     int batch_body_size = 1024 * 1024;   // bytes
-    int linger = 5;                      // milliseconds
+    std::optional<int> linger;           // milliseconds
     EventTemplate task;                  // of the body "celery"
     std::string task_keyword;            // "": the envelope is positional
     Filter filter;

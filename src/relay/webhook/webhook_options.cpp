@@ -55,12 +55,12 @@ void set_retry_schedule(Options &options, const Option &option)
 }
 
 // The same values as for a relay.
-template <int Options::*To, int relay::RelayOptions::*From>
+template <int Options::*To, auto From>
 void set_batch_limit(Options &options, const Option &option)
 {
     relay::RelayOptions parsed;
     relay::set_relay_option(parsed, option);
-    options.*To = parsed.*From;
+    options.*To = std::optional<int>(parsed.*From).value();
 }
 
 void set_body(Options &options, const Option &option)

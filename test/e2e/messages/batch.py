@@ -118,6 +118,26 @@ def test_a_message_waits_for_more_events_no_longer_than_linger_and_never_when_fu
     assert len(json.loads(message.body)) == 1
 
 
+def test_single_messages_linger_only_after_a_read_that_found_events(stage):
+    def confirmed():
+        return stage.pg.value("SELECT confirmed FROM outbox.stats()")
+
+    stage.pg.set(outbox_relay__poll_interval_min="1min", outbox_relay__poll_interval_max="1min")       # no poll may help
+    stage.pg.execute("""SELECT outbox.alter_relay('default', '{"linger": 60000}')""")
+    emit(stage, "first", 2, keys=2)
+    wait_until(lambda: confirmed() == 2, 20)
+    emit(stage, "lingering", 3)
+    time.sleep(0.5)
+    assert confirmed() == 2
+    stage.pg.execute("""SELECT outbox.alter_relay('default', '{"linger": 100}')""")
+    for count in range(5, 17, 3):       # with and without a pause in which the lane goes to sleep
+        wait_until(lambda: confirmed() == count, 20)
+        time.sleep(count % 2 * 0.3)
+        emit(stage, "later", 3)
+    wait_until(lambda: confirmed() == 17, 20)
+    assert checker.check(checker.committed_events(stage.pg), read_queue(stage.broker, stage.queue, ())).exact()
+
+
 def test_no_body_is_larger_than_asked_for_unless_one_event_is(stage):
     batching(stage, batch_body_size=5000, linger=200)
     emit(stage, "small", 40, keys=40, payload=json.dumps({"x": "y" * 500}))

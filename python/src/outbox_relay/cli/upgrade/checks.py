@@ -190,6 +190,10 @@ LIMITS = """
       FROM destinations WHERE options ->> 'max_attempts' IS NOT NULL
     UNION ALL
     SELECT name, format('it is %%s', setting), NULL FROM pg_settings WHERE name = 'outbox_relay.max_attempts' AND setting <> '20'"""
+LINGER = """
+    SELECT format('relay "%%s"', name), format('its events will wait for up to %%s ms', options ->> 'linger'),
+           format('SELECT outbox.alter_relay(%%L, ''{"linger": null}'')', name)
+      FROM outbox.relay WHERE options -> 'linger' > '0' AND lower(btrim(options ->> 'body')) IS DISTINCT FROM 'batch'"""
 
 # These concern the SQL edition too.
 OF_RULES = (
@@ -252,6 +256,9 @@ CHECKS = (
           "2.0 applies these limits only to an event that fails again after another has succeeded. No event dies in an outage, and "
           "a key that fails alone gets at least 20 attempts. If you use a limit to prevent retries, make the code safe to repeat.",
           LIMITS),
+    Check("2.0", "linger",
+          '2.0 applies the option "linger" to single messages too. Each alter_relay() below removes it. Do the same in your '
+          "migrations and configuration files.", LINGER),
     Check("2.0", "pulls",
           "After the update, the rows of these pulls wait until their source has the SQL edition of 2.0.",
           """SELECT format('pull "%%s"', name), 'after the update, run the new script at its source', NULL
