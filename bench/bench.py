@@ -11,6 +11,7 @@ from pathlib import Path
 
 import adopted_wal
 import backfill
+import calls
 import capture
 import capture_instructions
 import consumers
@@ -63,9 +64,9 @@ WITHOUT_BROKER = {
     "neighbours": lambda pg, _: neighbours.run(pg), "sender_cost": sender_cost.run, "backfill": backfill.run,
     "schemas": lambda pg, _: tenants.run(pg), "capture_instructions": lambda pg, _: capture_instructions.run(pg),
     "adopted_wal": adopted_wal.run, "slow_receiver": slow_receiver.run, "sql_edition": lambda pg, _: edition.run(pg),
-    "search_index": search_index.run, "capture": run_capture, "plane": plane.run, "pgbench": pgbench.run}
+    "calls": calls.run, "search_index": search_index.run, "capture": run_capture, "plane": plane.run, "pgbench": pgbench.run}
 PARTS = [*DELIVERY, *live.PARTS, *WITHOUT_BROKER]
-ROUNDS = {"debezium": 3, "search_index": 3}
+ROUNDS = {"calls": 3, "debezium": 3, "search_index": 3}
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 

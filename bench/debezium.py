@@ -26,6 +26,7 @@ from latency import delays, percentiles
 from live import CLIENTS
 
 BACKLOG, ROWS_PER_TRANSACTION = 100_000, 100
+BACKLOG_RATE = "Backlog, events/s"
 FEW_KEYS = 10
 RATE, STEADY_EVENTS = 500, 4000
 FLAT_OUT_EVENTS = 3000
@@ -77,7 +78,7 @@ class Trial:
     def backlog(self) -> Figures:
         memory = [PeakMemory(pid) for pid in self.side.workers() + self.side.outside()]
         rate, cpu = self.drain(BACKLOG)
-        return {"Backlog, events/s": rate, "Backlog, delivery CPU, µs": cpu,
+        return {BACKLOG_RATE: rate, "Backlog, delivery CPU, µs": cpu,
                 "Backlog, peak memory, MB": sum(each.finish() for each in memory) / 2 ** 20}
 
     def few_keys(self) -> Figures:
@@ -166,9 +167,15 @@ def compare(model: Postgres, cluster: KafkaCluster, workload: Workload, rounds: 
           outbox_relay(model, cluster, workload) as ours, logical_replica(model, cluster, workload) as replica):
         trials = [Trial(side, workload, topic) for side in (theirs, ours, replica)]
         for goal, measurements in MEASUREMENTS.items():
-            theirs.tune(goal)
+            for trial in trials:
+                trial.side.tune(goal)
             for events, rows in WARM_UP[goal]:
                 trials[0].deliver(events, rows)
+            if goal == "throughput" and isinstance(workload, Updates):
+                with processes.frozen(*theirs.outside()):
+                    untuned = [trials[2].drain(BACKLOG)[0] for _ in range(rounds)]
+                samples[goal, "Backlog with all indexes, events/s"] = [*samples[goal, BACKLOG_RATE][:2], untuned]
+                replica.tune_table()
             for measure in measurements:
                 measure(trials[0])      # also a warm-up
                 for _ in range(rounds):

@@ -31,6 +31,7 @@ TUNINGS = {
     for goal, poll, events, linger, size in [("throughput", 10, 2048, 5, 262144),
                                              ("CPU", 500, 2048, 20, 262144),       # the connector's defaults
                                              ("latency", 1, 1, 0, 16384)]}
+CPU_LINGER = 100        # milliseconds, for the relay
 
 
 @dataclass
@@ -128,6 +129,10 @@ class Side(ABC):
         """Those that run outside the source."""
         return []
 
+    @abstractmethod
+    def tune(self, goal: str) -> None:
+        """Chooses the settings for a key of TUNINGS."""
+
 
 class DebeziumSide(Side):
     def __init__(self, pg: Postgres, connect: Debezium) -> None:
@@ -148,8 +153,14 @@ class DebeziumSide(Side):
         self.connect.configure(CONNECTOR, TUNINGS[goal])
 
 
+def tune_relay(pg: Postgres, goal: str) -> None:
+    """All other options keep their defaults, including one lane and strict ordering."""
+    pg.execute("SELECT outbox.alter_relay('r', %s)", (json.dumps({"linger": CPU_LINGER if goal == "CPU" else None}),))
+
+
 class RelaySide(Side):
-    """Always has the default settings, including one lane and strict ordering."""
+    def tune(self, goal: str) -> None:
+        tune_relay(self.pg, goal)
 
     def reader(self) -> int:
         return int(self.pg.value("SELECT pid FROM outbox.stats()"))
@@ -159,11 +170,19 @@ class RelaySide(Side):
 
 
 class ReplicaSide(Side):
-    """A logical replica with the default settings captures and delivers. Its source is set up like Debezium's."""
+    """A logical replica captures and delivers. Its source is set up like Debezium's."""
 
     def __init__(self, pg: Postgres, replica: Postgres) -> None:
         super().__init__(pg)
         self.replica = replica
+
+    def tune(self, goal: str) -> None:
+        tune_relay(self.replica, goal)
+
+    def tune_table(self) -> None:
+        """Runs the guide's own statements. The rewrite stands for a copy that comes after them."""
+        replicas.run_step(self.pg, self.replica, replicas.steps("## Apply updates faster")[0])
+        self.replica.execute("VACUUM FULL issues")
 
     def reader(self) -> int:
         return int(self.pg.pids("walsender")[0])
@@ -218,7 +237,7 @@ def replicate_outbox_table(source: Postgres, replica: Postgres) -> None:
 
 
 @contextmanager
-def logical_replica(model: Postgres, cluster: KafkaCluster, workload: Workload) -> Iterator[Side]:
+def logical_replica(model: Postgres, cluster: KafkaCluster, workload: Workload) -> Iterator[ReplicaSide]:
     with (server(model, "source", workload, LOGICAL_SOURCE) as pg,
           server(model, "replica", workload, {"wal_level": "replica"}) as replica):
         install_relay(replica, cluster, workload)

@@ -18,6 +18,7 @@ from latency import consuming
 from methods import Rig
 
 SETTINGS = {"max_worker_processes": "48", "fsync": "on", "synchronous_commit": "on", "track_commit_timestamp": "on"}
+RELAYS = [(1, 0), (1, 10), (8, 0), (32, 0)]     # lanes and linger, which release 1.6 ignores
 LARGE_EVENTS = 10_000
 # Each word comes twice, so the server compresses the payload and still stores it out of line.
 EMIT_LARGE = """SELECT count(outbox.emit(%s, payload, 'thing', key::text))
@@ -37,7 +38,9 @@ def large_backlog(rig: Rig, sessions: live.Sessions) -> dict[str, int]:
         return dict(arrivals())
 
 
-def loads_for(lanes: int) -> dict[str, Load]:
+def loads_for(lanes: int, linger: int) -> dict[str, Load]:
+    if linger:
+        return {f"500/s, with a `linger` of {linger}": partial(single_rows, 500)}
     loads: dict[str, Load] = {live.load_name(rate): partial(single_rows, rate)
                               for rate in (live.TRANSACTIONS if lanes == 1 else [500, live.FLAT_OUT])}
     return loads | {"a backlog of 10 kB events": large_backlog}
@@ -59,11 +62,11 @@ def measure(rig: Rig, sessions: live.Sessions, load: Load) -> tuple[float, float
     return (sum(map(time_on_cpu, lanes)) - before) * 1e6 / len(arrived), live.latency(rig, "outbox_relay", arrived)
 
 
-def start(rig: Rig, lanes: int, stack: ExitStack) -> live.Sessions:
+def start(rig: Rig, lanes: int, linger: int, stack: ExitStack) -> live.Sessions:
     stack.callback(rig.pg.remove)
     rig.pg.create().start().execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');" + live.CREATE_TABLE)
     rig.pg.execute("""SELECT outbox.track('live', '{"entity": "bench_event"}'), outbox.create_relay('live', %s)""",
-                   (json.dumps({"lanes": lanes}),))
+                   (json.dumps({"lanes": lanes, "linger": linger or None}),))
     sessions = [stack.enter_context(rig.pg.connect()) for _ in range(live.CLIENTS)]
     live.transfer(rig, sessions, "outbox_relay", 2000, live.ROWS)
     wait_passed(rig.pg, lanes)
@@ -77,12 +80,12 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
     fresh_queues(broker, ["default"])
     print(f"The CPU time of all lanes per event, medians of {rounds} alternating rounds\n")
     print(f"| Lanes | Load | CPU in {release}, µs | Now | Ratio | Median latency in {release}, ms | Now |\n|---:|---|{'---:|' * 5}")
-    for lanes in 1, 8, 32:
+    for lanes, linger in RELAYS:
         with ExitStack() as stack:
-            rigs = [Rig(Postgres(pg.directory / f"lanes-{lanes}-{version}", build / "pg_config", settings), broker, programs)
+            rigs = [Rig(Postgres(pg.directory / f"lanes-{version}", build / "pg_config", settings), broker, programs)
                     for version, build in builds.items()]
-            sides = [(rig, start(rig, lanes, stack)) for rig in rigs]
-            for name, load in loads_for(lanes).items():
+            sides = [(rig, start(rig, lanes, linger, stack)) for rig in rigs]
+            for name, load in loads_for(lanes, linger).items():
                 results = [[figure for side in sides for figure in measure(*side, load)] for _ in range(rounds)]
                 old_cpu, old_latency, cpu, latency = (float(median(figures)) for figures in zip(*results))
                 latencies = "|" if load is large_backlog else f"{old_latency:.2f} | {latency:.2f}"

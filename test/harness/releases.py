@@ -115,6 +115,11 @@ def track_manually(session, table, rule):
                             FOR EACH {level} EXECUTE FUNCTION outbox.capture('{json.dumps(rule)}')""")
 
 
+def source(version):
+    """Where programs() has unpacked the release."""
+    return build.directory() / RELEASES[version]
+
+
 def programs(version):
     """Builds a release from the git history, and returns the directory of a server that has it.
 
@@ -122,10 +127,8 @@ def programs(version):
     """
     if version not in os.environ.get("OUTBOX_RELEASES", version).split():
         raise SkipTest(f"OUTBOX_RELEASES does not list {version}")
-    commit = RELEASES[version]
-    with build.locked(build.directory()) as directory:
-        source = directory / commit
-        source.mkdir(exist_ok=True)
-        subprocess.run(["tar", "-x", "-C", source], input=git("archive", commit), check=True)
+    with build.locked(build.directory()):
+        source(version).mkdir(exist_ok=True)
+        subprocess.run(["tar", "-x", "-C", source(version)], input=git("archive", RELEASES[version]), check=True)
         # It builds faster without debug information. Before 1.4, only this variable adds options for the compiler.
-        return build.build("WERROR=-g0", source=source).parent
+        return build.build("WERROR=-g0", source=source(version)).parent
