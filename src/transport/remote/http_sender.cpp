@@ -33,6 +33,9 @@ void HttpSender::post(HttpRequest request, Token token)
 {
     unanswered_.emplace(token, Unanswered{std::move(request)});
     unwritten_.push_back(token);
+    // The sender starts these while the lane signs the next ones. Otherwise each would be idle while the other works.
+    if (constexpr std::size_t group = 4; unwritten_.size() == group)
+        write();
 }
 
 // A request is copied only when the socket has taken those before it, so that large bodies are not all held twice.
