@@ -140,6 +140,17 @@ def test_the_loop_raises_an_error_that_reconnecting_cannot_cure(pg, script, code
     assert pg.execute("SELECT backlog, refused FROM outbox.stats()") == [(1, 0)]
 
 
+@pytest.mark.parametrize("statement", ["COMMIT", "ROLLBACK"])
+def test_a_handler_that_ends_the_transaction_is_named_and_keeps_no_write(pg, script, statement):
+    pg.execute("SELECT outbox.emit('good', '0'), outbox.emit('good', '1')")
+    code = f"""def handle(event, connection):
+                   connection.execute("INSERT INTO activity VALUES (%s, 'good')", (event.event_id,))
+                   connection.execute("{statement}" if event.payload else "SELECT")\nConsumer('', 'search', handle).run()"""
+    result = subprocess.run(**script(code), capture_output=True, text=True, timeout=60, check=False)
+    assert "must not run COMMIT or ROLLBACK" in result.stderr
+    assert pg.execute("TABLE activity") == []
+
+
 @pytest.mark.core
 def test_only_a_handler_that_returns_acknowledges_its_event(pg, script):
     types = ["rollback", "good", "rollback", "exit", "good", "falsy", "swallowed", "good"]

@@ -29,11 +29,14 @@ _FIRST_DELAY, _LONGEST_DELAY = 0.25, 8.0        # after 10 seconds, the server r
 # A batch ends once it has run this long. The server ends a session that keeps its batch for minutes, which undoes its work.
 _BATCH_SECONDS = 1.0
 
-_BEGIN_EVENT = "SAVEPOINT outbox_event"
-_UNDO_EVENT = "ROLLBACK TO outbox_event"
+# A handler's own COMMIT would keep the writes of events that are not acknowledged. It runs this cursor's query, which fails.
+_BEGIN_BATCH = "DECLARE outbox_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit'); SAVEPOINT outbox_0"
+_END_BATCH = "CLOSE outbox_guard"
 # One round trip ends an event and begins the next, because round trips take most of the time of a short handler.
 # A deferred constraint would otherwise fail at the commit, where no event can be blamed. The rollback restores its mode.
-_NEXT_EVENT = f"SAVEPOINT constraints; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO constraints; RELEASE outbox_event; {_BEGIN_EVENT}"
+# The savepoints are numbered, so that an exception after the RELEASE cannot pass for one that has undone the event.
+_NEXT_EVENT = ("SAVEPOINT constraints; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO constraints;"
+               " RELEASE outbox_{}; SAVEPOINT outbox_{}")
 
 
 @dataclass(frozen=True)
@@ -153,34 +156,45 @@ class Loop:
 
     def _run_batch(self) -> _Failure | None:
         rows = self._database.execute(_RECEIVE, (self._relay, self._max_events, _WAIT))
+        if not rows:
+            return None
         began = time.monotonic()
         handled: list[str] = []
-        if rows:
-            self._database.execute(_BEGIN_EVENT)
+        self._database.execute(_BEGIN_BATCH)
         for values in (dict(zip(_COLUMNS, row)) for row in rows):
             if self._stopping.is_set() or time.monotonic() - began > _BATCH_SECONDS:
                 break
             try:
                 with self._database.event():
                     result = self._handle(Event(**values | {name: decode(values[name]) for name, decode in _DECODERS.items()}))
-                    self._database.execute(_NEXT_EVENT)
+                    self._database.execute(_NEXT_EVENT.format(len(handled), len(handled) + 1))
             except (Exception, SystemExit) as error:        # exiting would roll back, so the event would come forever
                 failure = _Failure(values["event_id"], error)
                 if not isinstance(failure.error, NotNow):
                     logger.error("Event %s has failed, %.1f s into its batch", failure.event_id, time.monotonic() - began,
                                  exc_info=failure.error)
-                self._database.execute(_UNDO_EVENT)     # if the connection is lost, this fails too, and no attempt is used
+                self._undo_event(len(handled))      # if the connection is lost, this fails too, and no attempt is used
                 self._end_batch(handled, failure)
                 return failure
             if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError("The handler has returned before it has done its work. Use a function without async or yield.")
             handled.append(values["event_id"])
             self._delay = _FIRST_DELAY
-        if handled:
-            self._end_batch(handled, None)
+        self._end_batch(handled, None)
         return None
 
+    def _undo_event(self, number: int) -> None:
+        try:
+            self._database.execute(f"ROLLBACK TO outbox_{number}")
+        except Exception as error:
+            if self._database.is_unavailable(error):
+                raise
+            raise RuntimeError("The failed event's savepoint is gone. A handler must not run COMMIT or ROLLBACK.") from error
+
     def _end_batch(self, handled: list[str], failure: _Failure | None) -> None:
+        self._database.execute(_END_BATCH)
+        if not handled and failure is None:
+            return
         failed = None if failure is None or isinstance(failure.error, NotNow) else failure.event_id
         text = None if failure is None else self._storable_text(failure.error)
         self._database.execute("SELECT outbox.ack_events(%s, %s::uuid[], %s, %s)", (self._relay, handled, failed, text))
