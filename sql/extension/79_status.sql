@@ -246,9 +246,8 @@ END $$;
 COMMENT ON FUNCTION outbox.inbox_status IS 'Internal. The part of outbox.destination_status() that concerns inboxes.';
 
 -- The rows name no error, because it is slow to look up the last errors of thousands of webhooks.
--- The plan may be from a time when the tables were empty, and must not scan them for each webhook.
 CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SETOF outbox.status
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN QUERY
     WITH webhooks AS MATERIALIZED (
@@ -388,6 +387,11 @@ CREATE OR REPLACE FUNCTION outbox.destination_status(max_delay interval DEFAULT 
     RETURNS SETOF outbox.status
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
+    -- A plan that was kept while these tables were small may take quadratic time once they have grown.
+    IF (SELECT sum(pg_relation_size(name)) > 128 * 1024
+          FROM unnest('{outbox.webhook, outbox.webhook_delivery, outbox.webhook_deferred, outbox.parked, outbox.inbox_parked}'::regclass[]) AS name) THEN
+        SET LOCAL plan_cache_mode = force_custom_plan;
+    END IF;
     RETURN QUERY
     SELECT * FROM (SELECT * FROM outbox.relay_status(max_delay) WHERE coalesce(of_kind = 'relay', true)
                    UNION ALL SELECT * FROM outbox.inbox_status(max_delay) WHERE coalesce(of_kind = 'inbox', true) AND EXISTS (TABLE outbox.inbox)

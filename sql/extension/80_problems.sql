@@ -99,9 +99,7 @@ END $$;
 COMMENT ON FUNCTION outbox.queue_problems IS 'Internal. The part of outbox.problems() that concerns the dead-letter queues of relays.';
 
 CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS SETOF outbox.problem
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN QUERY
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     -- There can be thousands, so each problem has one row, which names the worst.
     SELECT severity, problem, NULL, NULL::smallint,
            concat(format('%s of the webhooks in outbox.webhooks, such as "%s"', webhooks, name), ': ' || detail,
@@ -114,8 +112,8 @@ BEGIN
                        THEN '; ' || outbox.largest_overflow() END)
       FROM (SELECT DISTINCT ON (problem) severity, problem, name, oldest_pending, detail, count(*) OVER (PARTITION BY problem) AS webhooks
               FROM outbox.destination_status(max_delay, 'webhook') WITH ORDINALITY
-             WHERE severity <> 'ok' ORDER BY problem, ordinality) AS worst;
-END $$;
+             WHERE severity <> 'ok' ORDER BY problem, ordinality) AS worst
+$$;
 COMMENT ON FUNCTION outbox.webhook_problems IS 'Internal. The part of outbox.problems() that concerns webhooks.';
 
 -- A later job with the same table and receiver replaces a failed one, whatever its filter, which may have been the fault.

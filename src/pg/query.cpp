@@ -1,4 +1,5 @@
 #include "pg/kept_plans.hpp"
+#include "pg/nested_settings.hpp"
 #include "pg/option_limits.hpp"
 #include "pg/temporary_memory.hpp"
 #include "pg/typed_query.hpp"
@@ -155,10 +156,17 @@ SPIPlanPtr *place_for_plan(const char *statement, const Arguments &arguments)
 
 RawResult run(const char *statement, SPIPlanPtr *kept, const Arguments &arguments, std::span<const Oid> columns = {})
 {
-    if (kept == nullptr && keepers_of_plans > 0)
-        kept = place_for_plan(statement, arguments);
     MemoryContext context = CurrentMemoryContext;
-    return call([&] { return run(statement, kept, arguments, columns, context); });
+    if (kept != nullptr || keepers_of_plans == 0)
+        return call([&] { return run(statement, kept, arguments, columns, context); });
+    kept = place_for_plan(statement, arguments);
+    return call([&] {
+        const int nest_level = NewGUCNestLevel();
+        set_nested({{"enable_seqscan", "off"}, {"jit", "off"}}); // the plan outlives the size of its table
+        const RawResult result = run(statement, kept, arguments, columns, context);
+        AtEOXact_GUC(true, nest_level);
+        return result;
+    });
 }
 
 std::vector<Row> rows_of(const RawResult &raw)

@@ -304,3 +304,15 @@ def test_a_url_is_either_refused_or_requested_as_it_was_meant(pg, receiver, note
         url: meaning(url) for url in accepted.values()}
     assert {"http://u:p@ss@münchen.example/x", "http://[2606:4700::1]:81/x"} <= {*accepted.values()}
     note(f"{len(accepted)} of {len(urls)} URLs accepted, and each requested as it was meant")
+
+
+def test_a_session_that_began_with_one_webhook_does_not_scan_them_all_for_each(pg, receiver):
+    rows_read = """SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class
+                    WHERE relname IN ('webhook', 'webhook_pkey', 'webhook_state', 'webhook_state_pkey')"""
+    create_webhook(pg, receiver, "first")
+    pg.execute("VACUUM ANALYZE")
+    with pg.connect() as session, session.transaction():
+        session.execute("SELECT outbox.health()")
+        session.execute("SELECT count(outbox.create_webhook(i::text, %s)) FROM generate_series(1, 1200) AS i", (receiver.url,))
+        session.execute("SELECT outbox.health()")
+        assert session.execute(rows_read).fetchone()[0] < 50 * 1200
