@@ -80,7 +80,7 @@ def test_each_own_limit_of_attempts_is_listed(make_server, command):
 def test_a_linger_that_had_no_effect_is_listed_and_can_be_removed(make_server, command):
     pg = releases.install_catalog(make_server().start(), releases.LATEST)
     with releases.as_released(pg) as session:
-        session.execute("""SELECT outbox.create_relay('single', '{"linger": 20}'), outbox.create_relay('none', '{"linger": 0}'),
+        session.execute("""SELECT outbox.create_relay('single', '{"linger": "2s"}'), outbox.create_relay('none', '{"linger": 0}'),
                                   outbox.create_relay('batches', '{"body": "batch", "linger": 20}')""")
     command.use(pg)
     result, = command.json("upgrade", "--check", code=7)

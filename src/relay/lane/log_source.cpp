@@ -173,7 +173,8 @@ bool LogSource::read(std::size_t room)
     pace_.count_read(now.steady, passed.other_lanes);
     if (!chunk_.empty())
         pace_.count_events(now.steady);
-    // The next commit would only wake the lane to tell it that it has to linger.
+    // While events keep coming, the next commit would wake the lane only to make it linger. So the lane reads again
+    // without being woken. After a single event, that read would probably find nothing.
     if (chunk_.size() > 1 && lane_.config.read_linger.count() > 0)
         lane_entry(lane_.slot).sleeping = false;
     // Without a record, the events passed over would count as backlog. So would the rest of a window that this read has

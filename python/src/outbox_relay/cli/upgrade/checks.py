@@ -191,9 +191,9 @@ LIMITS = """
     UNION ALL
     SELECT name, format('it is %%s', setting), NULL FROM pg_settings WHERE name = 'outbox_relay.max_attempts' AND setting <> '20'"""
 LINGER = """
-    SELECT format('relay "%%s"', name), format('its events will wait for up to %%s ms', options ->> 'linger'),
+    SELECT format('relay "%%s"', name), format('its linger is %%s', options ->> 'linger'),
            format('SELECT outbox.alter_relay(%%L, ''{"linger": null}'')', name)
-      FROM outbox.relay WHERE options -> 'linger' > '0' AND lower(btrim(options ->> 'body')) IS DISTINCT FROM 'batch'"""
+      FROM outbox.relay WHERE options ->> 'linger' ~ '[1-9]' AND lower(btrim(options ->> 'body')) IS DISTINCT FROM 'batch'"""
 
 # These concern the SQL edition too.
 OF_RULES = (
