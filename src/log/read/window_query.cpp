@@ -15,6 +15,7 @@
 #include "log/read/window_query.hpp"
 
 #include "pg/array.hpp"
+#include "pg/nested_settings.hpp"
 #include "pg/query.hpp"
 #include "log/slice_writers.hpp"
 
@@ -100,22 +101,29 @@ SPIPlanPtr plan_of(Statement *statement)
     return statement->plan;
 }
 
-SPIPlanPtr plan_of_slice(int slice, bool has_running)
+SPIPlanPtr push_snapshot_for_slice(int slice, bool has_running)
 {
     static Statement of_slice[slice_count][2];
     Statement *statement = &of_slice[slice][has_running];
     if (statement->sql == nullptr)
         statement->sql = MemoryContextStrdup(
             TopMemoryContext, psprintf(FRESH("outbox.event_%d", "%s"), slice, has_running ? OR_RUNNING : ""));
-    return plan_of(statement);
+    // One range of the index needs no bitmap, which takes longer to start. Changing the setting for each read would
+    // cost as much, so that is done only when the plan is about to be made.
+    const bool avoids_bitmap = !has_running && (statement->plan == nullptr || !SPI_plan_is_valid(statement->plan));
+    const int nest_level = NewGUCNestLevel();
+    if (avoids_bitmap)
+        pg::set_nested({{"enable_bitmapscan", "off"}});
+    lock_and_push_snapshot(plan_of(statement));
+    AtEOXact_GUC(true, nest_level);
+    return statement->plan;
 }
 
 // Returns the smallest plan that finds all events of the new snapshot.
 SPIPlanPtr push_snapshot_for(const ChunkQuery &query, Statement *statement)
 {
     if (const auto slice = query.step == Step::fresh ? only_slice_since(query.done_xmin) : std::nullopt) {
-        SPIPlanPtr plan = plan_of_slice(*slice, !query.done_running.empty());
-        lock_and_push_snapshot(plan);
+        SPIPlanPtr plan = push_snapshot_for_slice(*slice, !query.done_running.empty());
         if (only_slice_since(query.done_xmin) == slice)
             return plan;
         PopActiveSnapshot();
