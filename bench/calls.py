@@ -80,9 +80,8 @@ class Side:
 
     def python(self, *arguments: object, directory: Path = Path()) -> str:
         top = build.SOURCE if self.version == releases.CURRENT else releases.source(self.version)
-        variables = self.pg.client_variables("app", "postgres") | {"PYTHONPATH": f"{top}/python/src:{directory.absolute()}",
-                                                              "PYTHONPYCACHEPREFIX": str(self.pg.directory / "bytecode"),
-                                                              "PYTHONDONTWRITEBYTECODE": ""}
+        variables = self.pg.client_variables("app", "postgres") | {
+            "PYTHONPATH": f"{top}/python/src:{directory.absolute()}", "PYTHONPYCACHEPREFIX": str(self.pg.directory / "bytecode")}
         command = [virtualenvs.python_with(PACKAGES), *map(str, arguments)]
         result = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
         assert result.returncode == 0, result.stderr
@@ -155,7 +154,8 @@ def large_values(side: Side) -> None:
     install(side)
     side.execute(f"""CREATE TABLE document AS SELECT jsonb_agg(repeat(md5(i::text), 2)) AS body
                        FROM generate_series(1, {1000 * side.scale}) AS i;
-                     CREATE TABLE vectors (id serial PRIMARY KEY, value float4[]); ALTER TABLE vectors ALTER value SET STORAGE EXTERNAL;
+                     CREATE TABLE vectors (id serial PRIMARY KEY, value float4[]);
+                     ALTER TABLE vectors ALTER value SET STORAGE EXTERNAL;
                      INSERT INTO vectors (value) SELECT array_agg(random()) FROM generate_series(1, {1536 * side.scale});
                      SELECT outbox.track('vectors')""")
     side.time_sql("`schedule()` of 66 kB", "SELECT outbox.schedule('k', now() + '1 day', 't.e', body) FROM document")
