@@ -41,8 +41,8 @@ CREATE OR REPLACE FUNCTION outbox.breaking_changes(old jsonb, new jsonb, path te
 $$;
 COMMENT ON FUNCTION outbox.breaking_changes IS 'Internal. Returns the rows of outbox.schema_breaks() as sentences.';
 
--- A stored schema also has the entity, as "x-entity". One without it comes from a release whose rules hid no secrets, so the
--- version after it is never refused.
+-- A stored schema also has the entity, as "x-entity". One without it is from before release 2.0, and may have secret columns that
+-- the rule hides. So the version after it is never refused.
 --
 -- The library reads the error's CONSTRAINT: while a transaction has only dropped NOT NULL, rows without nulls can be captured.
 CREATE OR REPLACE FUNCTION outbox.record_contract(tracked regclass) RETURNS void

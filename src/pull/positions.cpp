@@ -47,8 +47,8 @@ bool has_owed(const ByName &positions, std::optional<std::string_view> state = s
 }
 
 // A destination keeps the position that the source has until it has passed it here. Below that floor, the source has
-// only what somebody was owed, so a lower one would give this destination the others' events. And this server knows the
-// inherited dead letters only once it has come to them.
+// only the events that some destination is owed, so a lower floor would give this destination the others' events. And
+// this server knows the inherited dead letters only once it has come to them.
 ByName advanced(const ByName &told, ByName own, std::int64_t inherited_through)
 {
     const std::int64_t own_default = floor_in(own, "");

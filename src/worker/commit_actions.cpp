@@ -47,7 +47,7 @@ void grant(bool committed)
     if (committed && wishes.keeper_wanted)
         request_keeper(MyDatabaseId);
     if (committed && wishes.relays_changed)
-        count_relay_change(); // whoever waits for a lock of this transaction must find it counted
+        count_relay_change(); // a process that waits for a lock of this transaction must find the change counted
     if ((committed && wishes.databases_changed) || OidIsValid(wishes.held))
         request_database_scan();
     granted = committed ? wishes : Wishes{};

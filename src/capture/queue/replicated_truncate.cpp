@@ -30,7 +30,7 @@ namespace outbox::capture {
 
 namespace {
 
-// Every catalog since 1.0 has this function, and no query takes its triggers for those of a rule.
+// This function exists even while an update is pending, and no query takes its triggers for those of a rule.
 constexpr const char *trigger_function = "skip_replicated_row";
 // The server appends the trigger's OID.
 constexpr const char *trigger_name = "!outbox_flush";

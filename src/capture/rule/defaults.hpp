@@ -5,7 +5,7 @@
 
 namespace outbox::capture {
 
-// Without another key, such a rule takes a unique one whose NOT NULL is not validated, as in version 1.4.
+// Without another key, such a rule takes a unique one whose NOT NULL is not validated.
 // outbox.track() refuses that key, but a refusal here would make every write fail.
 void default_to_unvalidated_key(Rule *rule, Relation table);
 

@@ -81,7 +81,7 @@ class Compiler {
                relay::is_one_of(keyword, {"pattern", "enum", "const", "required", "properties", "items", "not"});
     }
 
-    // A schema that an earlier version has stored may have invalid keywords where that version did not look.
+    // Only registering refuses an invalid keyword, because a schema that an earlier release has stored may have one.
     void add_keyword(const Json &schema, const std::string &keyword, Node &node)
     {
         try {

@@ -5,8 +5,8 @@
 //
 // So the table's trigger notes where each key's latest version is, and later calls change it without the executor.
 // They need no uniqueness check: other sessions wait for our uncommitted version, even if we have deleted it, and the
-// trigger has seen what this session's finished statements wrote. Catalogs before 1.5 lack the trigger, so they always
-// use SQL.
+// trigger has seen what this session's finished statements wrote. While an update is pending, the table may lack the
+// trigger, and every call then uses SQL.
 #pragma once
 
 #include "pg/postgres.hpp"

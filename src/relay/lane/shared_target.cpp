@@ -69,7 +69,7 @@ bool keep_default_exchange(bool has_events)
     return true;
 }
 
-// Every release has these columns.
+// This runs while an update is pending, so it reads only columns that every release has.
 void reserve_default_exchange()
 {
     const bool has_used = !pg::select<>(R"sql(
