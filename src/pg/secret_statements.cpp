@@ -23,6 +23,7 @@ bool may_have_secret(const char *text)
                                "archive_to",
                                "credentials_command",
                                "outbox_relay.amqp_url",
+                               "outbox_relay.mask_salt",
                                "outbox_relay.webhook_proxy",
                                "user mapping",
                                "amqp://",

@@ -45,6 +45,7 @@ def failing_calls():
         yield "SELECT set_up(%s)", (json.dumps(config),)
     yield "CREATE USER /* of all */ MAPPING FOR PUBLIC SERVER mq OPTIONS (usr 'a', password 'hunter2')", ()
     yield "CREATE USER MAPPING FOR PUBLIC SERVER missing OPTIONS (password 'hunter2')", ()
+    yield "SET outbox_relay.mask_salt = 'hunter2'", ()
     yield "ALTER SERVER mq OPTIONS (password 'hunter2')", ()
     yield "ALTER SERVER mq OPTIONS (SET host 'amqp://a:hunter2@127.0.0.1')", ()
 
