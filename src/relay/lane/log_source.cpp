@@ -121,6 +121,20 @@ void LogSource::look_up_keys()
             parking.expect_rows(key);
 }
 
+void LogSource::plan_next_read(Time now, const Passed &passed)
+{
+    read_at_ = now;
+    pace_.count_read(now, passed.other_lanes);
+    if (chunk_.empty())
+        return poll_.found_nothing();
+    poll_.found();
+    pace_.count_events(now);
+    // While events keep coming, the next commit would wake the lane only to make it linger. So the lane reads again
+    // without being woken. After a single event, that read would probably find nothing.
+    if (chunk_.size() > 1 && lane_.config.read_linger.count() > 0)
+        lane_entry(lane_.slot).sleeping = false;
+}
+
 bool LogSource::read(std::size_t room)
 {
     if (const auto id = ledger_.take_delivered_probe())
@@ -169,19 +183,11 @@ bool LogSource::read(std::size_t room)
     reader_ = std::move(reader);
     ledger_.add_filtered(passed.filtered);
     caught_up_ = end == log::WindowReader::Chunk::all_read;
-    read_at_ = now.steady;
-    pace_.count_read(now.steady, passed.other_lanes);
-    if (!chunk_.empty())
-        pace_.count_events(now.steady);
-    // While events keep coming, the next commit would wake the lane only to make it linger. So the lane reads again
-    // without being woken. After a single event, that read would probably find nothing.
-    if (chunk_.size() > 1 && lane_.config.read_linger.count() > 0)
-        lane_entry(lane_.slot).sleeping = false;
+    plan_next_read(now.steady, passed);
     // Without a record, the events passed over would count as backlog. So would the rest of a window that this read has
     // closed without finding another event.
     if (passed.filtered.total() > 0 || passed.other_lanes || reader_.at_limit() || has_open_window)
         lane_.place.progress_recorded = false;
-    chunk_.empty() ? poll_.found_nothing() : poll_.found();
     return !chunk_.empty();
 }
 

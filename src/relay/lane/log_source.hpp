@@ -43,6 +43,7 @@ class LogSource {
     bool may_read() const;
     bool read_probe();
     void look_up_keys();
+    void plan_next_read(Time now, const Passed &passed);
     bool is_of_lane(const log::EventView &head) const;
     bool is_owed(const log::EventView &event) const;
     bool is_wanted(const log::EventView &head, Passed &passed) const;
