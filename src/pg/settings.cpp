@@ -272,8 +272,8 @@ void define_refusal_settings()
 {
     define_int("outbox_relay.max_attempts", "Sets the number of failed attempts after which an event is dead.",
                &max_attempts, 20, 1, 1000000, 0);
-    define_int("outbox_relay.max_parked", "Sets the number of parked events that a lane keeps in memory.",
-               &max_parked, 100000, 1, 10000000, 0);
+    define_int("outbox_relay.max_parked", "Sets the number of parked events that a lane keeps in memory.", &max_parked,
+               100000, 1, 10000000, 0);
     define_int("outbox_relay.unroutable_ttl", "Sets the time after which an unroutable event is dead.", &unroutable_ttl,
                2 * SECS_PER_DAY, 1, INT_MAX, GUC_UNIT_S);
     define_choice("outbox_relay.ordering", "Selects strict or pipelined publishing within an ordering key.", &ordering,
