@@ -46,7 +46,6 @@ struct RuleEventType {
     std::string entity;
     std::string operation;
     int key_columns = 0;
-    bool coalesces = false;
     bool has_several_tables = false;
 };
 
@@ -80,9 +79,6 @@ std::optional<CopyMistake> mistake_with(const webhook::Options &options, const R
                            "Make sure that the receiver has the event's entity_id as the ID of each document."};
     if (route.method == "DELETE" && !route.has_fields && type.operation == "delete")
         return CopyMistake{"send the same DELETE for every row", "Put {entity_id} into the path."};
-    if (options.mirror && type.operation == "update" && !type.coalesces)
-        return CopyMistake{"leave the old document in the copy when a row's key changes",
-                           "Add \"coalesce\": true to the table's rule."};
     return std::nullopt;
 }
 
@@ -90,13 +86,13 @@ std::optional<CopyMistake> mistake_with(const webhook::Options &options, const R
 void warn_of_unsuitable_rules(const webhook::Options &options)
 {
     std::set<std::string_view> named;
-    for (const auto &[name, entity, operation, key_columns, coalesces, has_several_tables] :
-         pg::select<std::string, std::string, std::string, int, bool, bool>(R"sql(
+    for (const auto &[name, entity, operation, key_columns, has_several_tables] :
+         pg::select<std::string, std::string, std::string, int, bool>(R"sql(
             SELECT DISTINCT event_type, entity, operation, jsonb_array_length(jsonb_path_query_array(rule, 'lax $.entity_id[*]')),
-                   (rule @> '{"coalesce": true}' OR rule ? 'lists') IS TRUE, count(*) OVER (PARTITION BY event_type, operation) > 1
+                   count(*) OVER (PARTITION BY event_type, operation) > 1
               FROM outbox.rules, outbox.captured_types_of(target) WHERE rule IS NOT NULL ORDER BY 1)sql"))
-        if (const auto mistake = mistake_with(
-                options, {pg::utf8(name), pg::utf8(entity), operation, key_columns, coalesces, has_several_tables});
+        if (const auto mistake =
+                mistake_with(options, {pg::utf8(name), pg::utf8(entity), operation, key_columns, has_several_tables});
             mistake && named.insert(mistake->problem).second)
             pg::warn("events of type \"" + name + "\" " + mistake->problem, mistake->hint);
 }

@@ -156,6 +156,14 @@ def test_a_replay_passes_the_refused_events_that_it_corrects_itself(pg, receiver
     assert sorted(accepted(receiver)[2:]) == ["good", "t.deleted"]
 
 
+def test_a_changed_key_deletes_the_old_document(brokerless, receiver):
+    brokerless.execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); SELECT outbox.track('t')")
+    create_webhook(brokerless, receiver, "w", mirror=True,
+                   requests={"*": "PUT /{entity_id}", "*.deleted": "DELETE /{entity_id}", "*.truncated": "DELETE /all"})
+    brokerless.execute("UPDATE t SET id = 2")
+    assert sorted((request.method, request.path) for request in receiver.wait(2)) == [("DELETE", "/w/1"), ("PUT", "/w/2")]
+
+
 def test_a_key_goes_on_when_a_truncation_has_replaced_its_head(pg, receiver):
     """The update is queued while the webhook is no mirror, so the truncation leaves it."""
     pg.execute("""SELECT outbox.track('other', '{"verbs": {"truncate": "emptied"}}')""")

@@ -18,7 +18,7 @@ MISTAKES = [
     ({"requests": {"pair.deleted": "DELETE /{entity_id}"}}, "a composite key"),
     ({"body": "batch", "transform": "lines"}, "into a JSON array"),
     ({"mirror": True, "entities": "shared"}, "several tables"),
-    ({"mirror": True, "entities": "pair"}, "when a row's key changes"),
+    ({"mirror": True, "entities": "pair"}, None),
     ({"mirror": True, "entities": "t", "requests": {"t.*": "POST /doc"}}, "no request of their own"),
     ({"mirror": True, "entities": "t", "requests": {"*": "PUT /{entity_id}", "*.truncated": "DELETE /all"}}, None),
     ({"requests": {"t.*": "POST /$batch?$top=1&filter[id]={entity_id}"}}, None)]
