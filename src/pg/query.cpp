@@ -1,4 +1,3 @@
-#include "pg/kept_plans.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/option_limits.hpp"
 #include "pg/temporary_memory.hpp"

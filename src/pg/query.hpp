@@ -29,6 +29,17 @@ class CallersSnapshot {
     CallersSnapshot &operator=(const CallersSnapshot &) = delete;
 };
 
+// For a function that users call thousands of times in a row, and whose many small statements take longer to plan than
+// to run. While this lives, select(), change() and query() keep the plan of each statement for the life of the process.
+// So the statements must not contain values, or their number would have no limit.
+class KeptPlans {
+  public:
+    KeptPlans();
+    ~KeptPlans();
+    KeptPlans(const KeptPlans &) = delete;
+    KeptPlans &operator=(const KeptPlans &) = delete;
+};
+
 // Prepares a statement for the life of the process (server regime, connected to SPI).
 _SPI_plan *kept_plan(const char *statement, int count, const Oid *types, int cursor_options = 0);
 

@@ -5,7 +5,6 @@
 #include "log/write/append.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
-#include "pg/kept_plans.hpp"
 #include "pg/modules.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/query.hpp"
