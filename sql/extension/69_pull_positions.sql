@@ -94,7 +94,7 @@ END
 $$;
 COMMENT ON FUNCTION outbox.pull_floor IS 'Internal. The pull_order up to which all events precede this id and xid, at most the last mark.';
 
--- An event of an ended pull may be one of this source. If release 1.6 has stored it, only outbox-original-xid marks it as pulled.
+-- An event of an ended pull may be one of this source. In a stored event, outbox-original-xid can be the only mark of a pull.
 CREATE OR REPLACE FUNCTION outbox.may_be_kept(headers jsonb, other_sources text[]) RETURNS boolean LANGUAGE sql STABLE
 RETURN (headers ?| '{outbox-pulled, outbox-original-xid}' AND NOT headers ? 'outbox-replay') IS TRUE
        AND (split_part(headers ->> 'outbox-pulled', ':', 1) = ANY (other_sources)) IS NOT TRUE;

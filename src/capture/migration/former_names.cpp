@@ -103,7 +103,7 @@ void report(const StoredRule &stored, const Reuse &reuse)
     const bool refuses = renamed_in_lists.find([&](const Reuse &renamed) {
         return renamed.trigger == reuse.trigger && strcmp(renamed.name, reuse.name) == 0;
     }) != nullptr;
-    // The rule may also have hidden the earlier column. A rule that a release before 1.4 has stored has no note of it.
+    // The rule may also have hidden the earlier column. A stored rule may have no note of that.
     const bool is_published = reuse.object.relation == stored.rule.table && reuse.object.column != nullptr &&
                               stored.rule.publishes(reuse.object.column) &&
                               !pg::is_virtual(stored.rule.table, reuse.object.column);

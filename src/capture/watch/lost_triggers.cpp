@@ -123,7 +123,7 @@ const Trigger *find_rule_trigger(Relation table)
         return trigger;
     if (char *rule = lost_rule(RelationGetRelid(table)))
         return new (palloc(sizeof(Trigger))) Trigger{.tgnargs = 1, .tgargs = new (palloc(sizeof(char *))) char *(rule)};
-    // A loss under a release before 1.4 has no record, but the trigger for TRUNCATE has the same rule.
+    // An old loss may have no record, but the trigger for TRUNCATE has the same rule.
     return find_capture_trigger(table, truncate_trigger_name);
 }
 

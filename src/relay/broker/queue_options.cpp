@@ -17,7 +17,7 @@ namespace {
 
 constexpr std::size_t longest_name = 255 - std::string_view(".dlx").size(); // bytes
 
-// The milliseconds that a queue and its dead-letter queue got before 2.0, if the call named none.
+// The milliseconds that an existing queue and its dead-letter queue may have, although the call names no TTL.
 constexpr std::int64_t old_message_ttl = 3'600'000;
 constexpr std::int64_t old_dead_letter_ttl = old_message_ttl * 24 * 7;
 
@@ -35,7 +35,7 @@ struct QueueOptions {
     int max_length = 0;
     std::string overflow = "reject-publish";
     bool dead_letters = true;
-    std::optional<int> delivery_limit; // 0: none. By default the broker's, because 1.5 has declared its queues so
+    std::optional<int> delivery_limit; // 0: none. By default the broker's, which existing queues have
     bool declare = true;
 };
 

@@ -226,7 +226,7 @@ BEGIN
     RETURN traits <> 'outdated' AND traits = outbox.traits_of(relations::oid[], is_read);
 END $$;
 
--- A trigger function of version 1.6 calls this, and an update may lack the privileges to rewrite it.
+-- An installed trigger function may call this, and an update may lack the privileges to rewrite it.
 CREATE OR REPLACE FUNCTION outbox.cached_fingerprint(target regclass) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
     RETURN outbox.digest(outbox.identity_of(target) || outbox.columns_of(target)::text);

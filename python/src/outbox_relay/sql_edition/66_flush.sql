@@ -286,7 +286,7 @@ BEGIN
 END $$;
 COMMENT ON FUNCTION outbox.flush IS 'Writes the events that wait for this transaction''s commit, and returns their number.';
 
--- Until version 1.6 it only refused, and had another result type. A grant on that must not carry over.
+-- An installed stub only refuses, and has another result type. A grant on that stub must not carry over.
 IF pg_get_function_result(to_regprocedure('outbox.capture_off(text)')) = 'text' THEN
     DROP FUNCTION outbox.capture_off(text);
 END IF;

@@ -34,7 +34,7 @@ CREATE OR REPLACE FUNCTION outbox.has_own_function(target regclass) RETURNS bool
 RETURN (SELECT count(DISTINCT tgrelid) = 1 FROM pg_depend JOIN pg_trigger AS t ON classid = 'pg_trigger'::regclass AND t.oid = objid
          WHERE refclassid = 'pg_proc'::regclass AND refobjid = (SELECT outbox.function_of(target)) AND tgparentid = 0);
 
--- A function of version 1.5 has its tracking in a comment, which ends with the line. If a tool has stripped that, the result
+-- An installed function may have its tracking in a comment, which ends with the line. If a tool has stripped that, the result
 -- is null. The label counts only before the first TG_RELID, because a later one is part of a column's name.
 CREATE OR REPLACE FUNCTION outbox.stored_tracking(function regprocedure) RETURNS outbox.tracking
     LANGUAGE plpgsql STABLE STRICT AS $$
@@ -55,7 +55,7 @@ CREATE OR REPLACE FUNCTION outbox.report_lost_rule(target regclass, is_error boo
     LANGUAGE plpgsql AS $$
 DECLARE
     problem CONSTANT text := format('table %s has lost its rule', target);
-    cause CONSTANT text := 'Version 1.5 kept it in an SQL comment, which a tool has removed.';
+    cause CONSTANT text := 'The rule was in an SQL comment of the trigger function, and a tool has removed that comment.';
     advice CONSTANT text := format('Pass the whole rule to outbox.track(%L, ...) again.', target);
 BEGIN
     IF is_error THEN

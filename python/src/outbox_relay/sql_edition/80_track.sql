@@ -118,7 +118,7 @@ BEGIN
 END $$;
 
 -- A function whose table has lost its triggers is the only sign of that, so it stays until the table is "settled": tracked or
--- untracked again. The locks of a transaction are limited, so one call drops only some. Version 1.5 had no argument.
+-- untracked again. The locks of a transaction are limited, so one call drops only some. An installed one may lack the argument.
 IF to_regprocedure('outbox.drop_unused_functions()') IS NOT NULL THEN
     DROP FUNCTION outbox.drop_unused_functions();
 END IF;

@@ -23,7 +23,7 @@ BEGIN
         HINT = 'Run the script again when its migration is over.';
 END $$;
 
--- With outbox.on_unsupported = warn, version 1.6 stored these keys without checking them. They take effect now.
+-- A rule that was set with outbox.on_unsupported = warn may have these keys unchecked. The update makes them take effect.
 CREATE OR REPLACE FUNCTION outbox.activate_keys() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     tracked record;
@@ -128,7 +128,7 @@ CREATE OR REPLACE FUNCTION outbox.warn_of_rules() RETURNS void
       FROM outbox.row_triggers(), outbox.next_tracking(target, function) AS t ORDER BY target
 $$;
 
--- Version 1.5 lacked this column. Writers queue behind an ALTER TABLE that waits, so each attempt waits only briefly.
+-- An installed table may lack this column. Writers queue behind an ALTER TABLE that waits, so each attempt waits only briefly.
 CREATE OR REPLACE FUNCTION outbox.add_transaction_id() RETURNS void LANGUAGE plpgsql SET lock_timeout = '200ms' AS $$
 BEGIN
     IF EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'outbox.sql_edition_event'::regclass AND attname = 'transaction_id') THEN

@@ -110,7 +110,7 @@ $$;
 COMMENT ON FUNCTION outbox.problems IS
     'Returns the current problems, with the severity failing or degraded. docs/how-to/troubleshooting.md has a section for each.';
 
--- In version 1.5, health() only refused, and had another result type. 90_end.sql repeats its grants.
+-- An installed stub of health() only refuses, and has another result type. 90_end.sql repeats its grants.
 IF pg_get_function_result(to_regprocedure('outbox.health(interval)')) = 'text' THEN
     health_grants := (SELECT proacl FROM pg_proc WHERE oid = to_regprocedure('outbox.health(interval)'));
     DROP FUNCTION outbox.health(interval);

@@ -39,7 +39,7 @@ ELSIF NOT is_update THEN
         DETAIL = 'Events stay in outbox.sql_edition_event until a server with the extension pulls them.';
 END IF;
 IF 'outbox.sql_edition_salt'::regclass <> ALL (older_relations) THEN
-    -- Only the purpose "backup" reads the backfills. An update from 1.5 has granted that to pullers too, which must not see the salt.
+    -- Only the purpose "backup" reads the backfills. Pullers may have that grant too, and must not see the salt.
     EXECUTE (SELECT coalesce(string_agg(format(
                         'GRANT SELECT ON outbox.sql_edition_stage, outbox.sql_edition_chain, outbox.sql_edition_lock, '
                         || 'outbox.sql_edition_salt TO %s',
