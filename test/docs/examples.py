@@ -103,7 +103,7 @@ def test_the_prisma_migration_skips_only_the_shadow_database(brokerless):
         brokerless.execute('CREATE TABLE "Issue" (id int PRIMARY KEY)', dbname=dbname)
         brokerless.execute(migration, dbname=dbname)
 
-    ((_, migration),) = blocks(section("how-to/frameworks.md", "## Prisma"))
+    _, migration = blocks(section("how-to/frameworks.md", "## Prisma"))[0]
     shadow = "prisma_migrate_shadow_db_0b6f2f0e-5c1d-4a7b-9f3e-2d8c7a1b4e60"
     brokerless.execute(f'CREATE DATABASE "{shadow}"')
     brokerless.execute("CREATE DATABASE without_extension")

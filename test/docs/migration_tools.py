@@ -1,6 +1,7 @@
-"""The real Liquibase, Flyway, Alembic and Rails, with their default settings, install the SQL edition with the manual's recipes.
+"""The real Liquibase, Flyway, Alembic, Rails, goose and Supabase CLI install the SQL edition with the manual's recipes.
 
-They run as `ann`, the ordinary owner of a database on a stock server. Each project begins with a migration that creates `issues`.
+They run with their default settings, as `ann`, the ordinary owner of a database on a stock server.
+Each project begins with a migration that creates `issues`.
 """
 
 import os
@@ -11,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import build, processes, sql_edition, virtualenvs
+from harness import build, node, processes, sql_edition, virtualenvs
 from harness.kafka_cluster import QUICK_START, maven_libraries
 from harness.pages import blocks, section
 from harness.rails import ruby_with_rails
@@ -202,6 +203,62 @@ class Rails(Project):
         self.command("db:schema:load")
 
 
+class PlainSqlProject(Project):
+    """A tool that has no dump of its own. The dump includes its history, so only later migrations run in the copy."""
+
+    def begin(self):
+        pass
+
+    def dump(self):
+        return self.run("pg_dump", "--exclude-table-data=issues", "--exclude-table-data=outbox.sql_edition_*")
+
+    def load(self, dump):
+        self.write("schema.sql", dump)
+        self.run("psql", "-X", "-v", "ON_ERROR_STOP=1", "-f", "schema.sql")
+
+
+class Goose(PlainSqlProject):
+    version = "v3.30.2"
+    other_drivers = "no_clickhouse,no_libsql,no_mssql,no_mysql,no_sqlite3,no_vertica,no_ydb"
+
+    def add(self, sql):
+        self.write(f"migrations/{self.next_number():05}_step.sql", f"-- +goose Up\n{sql}\n")
+
+    def install(self):
+        (_, wrap), (_, track), *_ = blocks(section(PAGE, "## sqlc and goose"))
+        self.write("outbox.sql", sql_edition.SCRIPT)
+        self.run("sh", "-ec", wrap)
+        self.next_number()
+        self.write(f"migrations/{self.next_number():05}_track.sql", track)
+
+    def migrate(self):
+        goose = virtualenvs.go_program("github.com/pressly/goose/v3/cmd/goose", self.version, self.other_drivers)
+        self.run(goose, "-dir", "migrations", "postgres", self.pg.dsn(self.dbname, "ann"), "up")
+
+
+class Supabase(PlainSqlProject):
+    version = "3.1.0"
+
+    def command(self, script):
+        programs = Path(node.environment(node.SUPABASE)["NODE_PATH"], ".bin")
+        self.run("sh", "-ec", f"PATH={programs}:$PATH; {script}", HOME=str(self.directory), DO_NOT_TRACK="1",
+                 SUPABASE_NO_UPDATE_NOTIFIER="1", PGSSLMODE="disable")
+
+    def add(self, sql):
+        self.write(f"supabase/migrations/{self.next_number():05}_step.sql", sql)
+
+    def install(self):
+        (_, create), (_, track) = blocks(section(PAGE, "## Supabase"))
+        self.write("outbox.sql", sql_edition.SCRIPT)
+        self.command(create)
+        (created,) = self.directory.glob("supabase/migrations/*_install_outbox.sql")
+        created.rename(created.with_name(f"{self.next_number():05}_install_outbox.sql"))      # its name has the time
+        self.add(track)
+
+    def migrate(self):
+        self.command(f"supabase db push --yes --db-url postgres://ann@127.0.0.1:{self.pg.port}/{self.dbname}")
+
+
 @pytest.fixture
 def pg(make_server):
     pg = sql_edition.stock_server(make_server)
@@ -217,7 +274,7 @@ def event(verb, data, **previous) -> tuple:
     return f"issues.{verb}", {"data": data, "previous_attributes": previous}
 
 
-@pytest.mark.parametrize("tool", [Liquibase, PastedIntoLiquibase, Flyway, Alembic, Rails])
+@pytest.mark.parametrize("tool", [Liquibase, PastedIntoLiquibase, Flyway, Alembic, Rails, Goose, Supabase])
 def test_a_column_stays_hidden_through_migrations_and_a_load_of_the_schema(pg, tmp_path, note, tool):
     project = tool(pg, tmp_path)
     project.install()
@@ -240,6 +297,14 @@ def test_a_column_stays_hidden_through_migrations_and_a_load_of_the_schema(pg, t
         row["remark"] = "new"       # its dump replays the migrations, so this table was never written while it hid that name
     assert events(project) == [event("created", row | {"state": "open"}), event("updated", row | {"state": "done"}, state="open")]
     note(f"{project.version}: " + ", ".join(f"{kind} {payload['data']}" for kind, payload in before + events(project)))
+
+
+def test_an_event_names_the_user_of_supabase_s_api(pg, tmp_path):
+    project = Supabase(pg, tmp_path)
+    project.install()
+    project.migrate()
+    project.query("""SET LOCAL request.jwt.claims = '{"sub": "7", "email": "a@b.c"}'; INSERT INTO issues VALUES (1)""")
+    assert project.query("SELECT initiator_id FROM outbox.event") == [("7",)]
 
 
 def test_rails_refuses_to_install_while_its_schema_would_omit_the_triggers(pg, tmp_path):

@@ -18,6 +18,8 @@ class Packages(NamedTuple):
 
 COMMON = Packages(build.SOURCE / "test" / "node")
 MIKRO_ORM = Packages(COMMON.manifest / "mikro-orm", "22")
+PRISMA = Packages(COMMON.manifest / "prisma", "22")
+SUPABASE = Packages(COMMON.manifest / "supabase")
 
 
 def environment(packages=COMMON):

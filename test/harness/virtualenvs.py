@@ -1,6 +1,7 @@
-"""Virtual environments with packages from PyPI, which are installed once into the build directory."""
+"""Virtual environments with packages from PyPI, and programs from other registries. Each is installed once, beside the builds."""
 
 import hashlib
+import os
 import shutil
 import subprocess
 import sys
@@ -18,6 +19,16 @@ def conda_programs(package: str, version: str) -> Path:
                        check=True)
 
     return build.installed_once(f"conda-{package}-{version}", install) / "prefix/bin"
+
+
+def go_program(package: str, version: str, tags: str = "") -> Path:
+    """A program from the Go module proxy. Debian's Go is too old to build it."""
+    def install(directory):
+        subprocess.run([conda_programs("go-nocgo", "1.26") / "go", "install", f"-tags={tags}", f"{package}@{version}"], check=True,
+                       env=os.environ | {"GOBIN": str(directory), "CGO_ENABLED": "0"})
+
+    name = package.rpartition("/")[2]
+    return build.installed_once(f"{name}-{version}", install) / name
 
 
 def interpreter(version=None):

@@ -1,4 +1,4 @@
-"""The consumer loop of the manual, the Django command, and the examples for Node, Go and JDBC."""
+"""The consumer loop of the manual, the Django command, the examples for Node, Go and JDBC, and the recipes for Prisma and sqlc."""
 
 import os
 import re
@@ -9,11 +9,12 @@ from contextlib import contextmanager
 
 import pytest
 
-from harness import build, java, node
+from harness import build, java, node, sql_edition, virtualenvs
 from harness.pages import blocks, section
 from harness.waiting import wait_until
 
 EXAMPLES = build.SOURCE / "examples/consumers"
+RECIPES = build.SOURCE / "test/recipes"
 # The second constraint fails only at the commit, unless the client checks it before.
 SCHEMA = """
     CREATE TABLE known (event_type text PRIMARY KEY);
@@ -57,6 +58,18 @@ def handle(event, connection):
         raise outbox_relay.consumer.NotNow(f"down {refusals.pop()}")
 
 Consumer("", "search", handle).run()
+"""
+PRISMA_LOOP = """
+const {PrismaPg} = require('@prisma/adapter-pg');
+const prisma = new (require('./client').PrismaClient)({adapter: new PrismaPg({})});
+
+async function onEvent(tx, event) {
+  await tx.$executeRaw`SET CONSTRAINTS ALL IMMEDIATE`;
+  await tx.activity.create({data: {event_id: event.event_id, event_type: event.event_type}});
+}
+
+process.on('SIGTERM', () => process.exit(0));
+(async () => { for (;;) await receiveBatch(prisma, onEvent); })();
 """
 UNUSUAL_FAILURES = """
 import contextlib, psycopg
@@ -266,6 +279,34 @@ def test_the_go_example(pg, tmp_path):
     for command in ["vet", "."], ["build", "-o", "example", "."]:
         subprocess.run(["go", *command], cwd=tmp_path, check=True)
     with running([tmp_path / "example", "search"], env=os.environ | pg.client_variables(user="indexer")):
+        check_batch(pg)
+
+
+@pytest.mark.long
+def test_the_recipe_for_sqlc(pg, tmp_path):
+    wrap, track, types, queries = (code for _, code in blocks(section("how-to/frameworks.md", "## sqlc and goose")))
+    for source in RECIPES / "sqlc", build.SOURCE / "test/go":
+        shutil.copytree(source, tmp_path, dirs_exist_ok=True)
+    (tmp_path / "migrations").mkdir()
+    for name, text in (("outbox.sql", sql_edition.SCRIPT), ("migrations/00003_track.sql", track), ("outbox_types.sql", types),
+                       ("queries.sql", queries)):
+        (tmp_path / name).write_text(text, encoding="utf-8")
+    sqlc = virtualenvs.go_program("github.com/sqlc-dev/sqlc/cmd/sqlc", "v1.31.1")
+    subprocess.run(f"{wrap}{sqlc} generate && go build -o example .", shell=True, cwd=tmp_path, check=True)
+    with running([tmp_path / "example"], env=os.environ | pg.client_variables(user="indexer")):
+        check_batch(pg)
+
+
+@pytest.mark.long
+def test_the_recipe_for_prisma(pg, tmp_path):
+    shutil.copy(RECIPES / "schema.prisma", tmp_path)
+    _, (_, recipe) = blocks(section("how-to/frameworks.md", "## Prisma"))
+    (tmp_path / "main.js").write_text(recipe + PRISMA_LOOP, encoding="utf-8")
+    # Generating a client does not use the engine for migrations, which Prisma would otherwise download.
+    variables = node.environment(node.PRISMA) | {"CHECKPOINT_DISABLE": "1", "PRISMA_SCHEMA_ENGINE_BINARY": "/bin/false"}
+    (tmp_path / "node_modules").symlink_to(variables["NODE_PATH"])
+    subprocess.run(["node_modules/.bin/prisma", "generate"], cwd=tmp_path, env=variables, check=True)
+    with running(["node", "main.js"], cwd=tmp_path, env=variables | pg.client_variables(user="indexer")):
         check_batch(pg)
 
 
