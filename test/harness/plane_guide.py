@@ -11,6 +11,7 @@ from harness.pages import DOCS, blocks, section
 
 MAIN = "../examples/plane/README.md"
 OTHER_SETUPS = "../examples/plane/other-setups.md"
+MANAGED = "../examples/plane/managed.md"
 SERVICES = yaml.safe_load((build.SOURCE / "examples/plane/docker-compose.override.yaml").read_text(encoding="utf-8"))["services"]
 
 
@@ -26,14 +27,14 @@ def commands(page, start):
     return [text for language, text in blocks(section(page, heading)) if language == "sh"]
 
 
-def run(pg, script, superuser, links):
+def run(pg, script, superuser, links, **variables):
     """In the server's directory, where a test puts the files that the guide leaves to its reader. Returns the output."""
     for name, source in links.items():
         link = pg.directory / name
         if not link.exists():
             link.parent.mkdir(parents=True, exist_ok=True)
             link.symlink_to(source)
-    variables = {**pg.client_variables(user=superuser), "PATH": f"{pg.bin}:{os.environ['PATH']}"}
+    variables |= {**pg.client_variables(user=superuser), "PATH": f"{pg.bin}:{os.environ['PATH']}"}
     done = subprocess.run(["bash", "-ec", script], cwd=pg.directory, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0 and "ERROR" not in done.stderr, done.stderr
     return done.stdout

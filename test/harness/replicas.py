@@ -20,7 +20,8 @@ def steps(heading):
 
 
 def run_step(source, replica, sql):
-    run_sql(replica, sql.replace("db.example.com sslmode=require dbname=app", f"127.0.0.1 port={source.port} dbname=postgres"))
+    run_sql(replica, sql.replace("db.example.com sslmode=verify-full sslrootcert=/etc/db-ca.pem dbname=app",
+                                 f"127.0.0.1 port={source.port} dbname=postgres"))
 
 
 def subscribe(source, replica, options="streaming = on", via_root=True):

@@ -56,7 +56,7 @@ def file_of_manual(port, url):
     """The configuration of a second server with the webhook "crm", which needs FILE_VARIABLES."""
     text = blocks(section("how-to/managed.md", "## Start the second server"))[1][1]
     return text.replace("https://crm.example.com", url).replace("db.example.com/app", f"127.0.0.1:{port}/postgres").replace(
-        "sslmode=require", "sslmode=disable")
+        "sslmode=verify-full", "sslmode=disable")
 
 
 def start_from_file(pg, file):

@@ -5,14 +5,18 @@ import re
 import shutil
 from contextlib import contextmanager
 from pathlib import Path
+from subprocess import CalledProcessError
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 from uuid import UUID
 
 import pytest
 
-from harness import plane_guide, processes, roles, sources, tracker
+from harness import plane_guide, processes, roles, sources, sql_edition, tracker
+from harness.build import SOURCE
+from harness.certificates import Authority
 from harness.django_project import DjangoProject
+from harness.pages import examples
 from harness.waiting import wait_until
 
 WORKSPACE, ANN, BOB, CY = (str(UUID(int=number)) for number in range(1, 5))
@@ -40,9 +44,14 @@ print(events[0].event_type)
 
 
 @pytest.fixture
-def pg(make_server, broker):
+def settings(broker):
+    return {"outbox_relay__amqp_url": broker.url(), "outbox_relay__webhook_allowed_networks": "127.0.0.1"}
+
+
+@pytest.fixture
+def pg(make_server, broker, settings):
     """Plane before the switch."""
-    server = make_server(outbox_relay__amqp_url=broker.url(), outbox_relay__webhook_allowed_networks="127.0.0.1").start()
+    server = make_server(**settings).start()
     server.execute("CREATE ROLE plane LOGIN; GRANT CREATE ON SCHEMA public TO plane")
     for sql in (tracker.DEMO / "tables.sql").read_text(encoding="utf-8"), OLD_OUTBOX, CREATE_TRIGGERS:
         roles.run(server, "plane", sql)
@@ -51,14 +60,14 @@ def pg(make_server, broker):
     (server.directory / "drop_triggers.sql").write_text("DROP TRIGGER old ON issues", encoding="utf-8")
     yield server
     server.stop()
-    broker.delete(queues=["celery", QUEUE, f"{QUEUE}.dlq"], exchanges=["plane.event_stream"])
+    broker.delete(queues=["celery", QUEUE, f"{QUEUE}.dlq", "my_consumer", "my_consumer.dlq"], exchanges=["plane.event_stream"])
 
 
 @pytest.fixture
 def project(pg, broker, python):
     """With the files and the variables that the compose override gives Plane's backend."""
-    copy = DjangoProject(Path(__file__).with_name("tracker"), pg, python, pg.directory / "project", CELERY_BROKER_URL=broker.url(),
-                         **plane_guide.SERVICES["api"]["environment"])
+    copy = DjangoProject(Path(__file__).with_name("tracker"), pg, python, pg.directory / "project", with_extension=False,
+                         CELERY_BROKER_URL=broker.url(), **plane_guide.SERVICES["api"]["environment"])
     for target, source in plane_guide.mounts("api").items():
         (shutil.copytree if source.is_dir() else shutil.copy)(source, copy.directory / target.removeprefix("/code/"))
     return copy
@@ -217,3 +226,49 @@ def test_each_step_can_be_undone_and_taken_again(pg):
         plane_guide.take(pg, step)
     pg.execute("SELECT outbox.resume_destination('inbox', 'automations')")
     assert insert() == states[5]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("settings", [{"shared_preload_libraries": ""}], ids=["stock server"])
+def test_the_guide_for_a_managed_database(pg, project, make_server, broker, capfd):
+    def follow(title, block=0, server=pg, user="plane"):
+        script = plane_guide.commands(plane_guide.MANAGED, title)[block].replace("docker exec -u postgres outbox ", "")
+        return plane_guide.run(server, script, user, {name: SOURCE / name for name in ("demo", "sql")},
+                               SOURCE=f"{pg.dsn(user='plane')} sslmode=verify-full sslrootcert={authority.ca_file}",
+                               RELAY_PASSWORD=sql_edition.FILE_VARIABLES["RELAY_PASSWORD"])
+
+    def start_second_server(trusted):
+        (text,) = examples(plane_guide.MANAGED, "yaml")
+        file = pg.directory / "outbox.yaml"
+        file.write_text(text.replace("db.example.com/plane", f"127.0.0.1:{pg.port}/postgres")
+                        .replace("/etc/db-ca.pem", str(trusted.ca_file)), encoding="utf-8")
+        second = make_server(outbox_relay__amqp_url=broker.url())
+        second.wrapper = ["env", f"HOME={second.directory}"]        # libpq looks there for a client certificate
+        return sql_edition.start_from_file(second, file)
+
+    authority = Authority(pg.directory / "provider")
+    certificate = authority.issue("source", "IP:127.0.0.1")
+    pg.set(ssl="on", ssl_cert_file=certificate.cert_file, ssl_key_file=certificate.key_file)
+    pg.require_password("relay")
+    pg.restart()
+    pg.execute("ALTER ROLE plane CREATEROLE; ALTER DATABASE postgres OWNER TO plane")
+    follow("2. ")
+    follow("3. ")
+    with running(project) as (call, output):
+        call(ANN, "create", name="auto", assignees=[BOB])
+        with pytest.raises(CalledProcessError):
+            start_second_server(Authority(pg.directory / "stranger"))
+        assert "certificate verify failed" in capfd.readouterr().err
+        second = start_second_server(authority)
+        follow("4. ", 1, second, "postgres")
+        wait_until(lambda: broker.depth("my_consumer") == 3)
+        wait_until(lambda: output().count("touched 1") == 1)
+    assert events(second) == [("workitem.created", ANN, "USER"), *[("workitem.updated", None, "SYSTEM.AUTOMATION")] * 2]
+    assert pg.value("SELECT name FROM issues") == "auto!!"
+    for server in pg, second:
+        wait_until(lambda server=server: server.value("SELECT status FROM outbox.health()") == "ok")
+
+    follow("Go back")
+    pg.execute("INSERT INTO issues (name) VALUES ('old again')")
+    assert pg.execute("SELECT event_type FROM outbox") == [("old.created",)]
+    assert pg.execute("SELECT target FROM outbox.rules") == []

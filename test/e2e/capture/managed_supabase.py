@@ -23,7 +23,7 @@ def run_as(source, role, sql):
 
 def test_a_table_with_row_security_is_pulled_through_the_pooler(make_server, brokerless):
     source = supabase.install(sources.open_source(make_server(shared_preload_libraries="")))
-    (_, grants), = blocks(section("how-to/managed.md", "## Supabase"))
+    (_, grants), = blocks(section("how-to/managed.md", "## Row security"))
     run_as(source, "project", f"{TABLE}; {INSERT}; {grants.replace('TO relay', 'TO plane')}")
     assert run_as(source, "anon", "SELECT id FROM outbox_events") == []
     with pytest.raises(psycopg.errors.InsufficientPrivilege, match="row-level security"):
