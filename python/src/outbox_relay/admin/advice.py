@@ -5,7 +5,7 @@ from outbox_relay.admin.session import Row
 # By what the problem concerns: a kind of destination, another page, or neither.
 ADVICE: dict[str | None, dict[str, str]] = {
     "relay": {
-        "broker away": "Check the broker, its address and the login. The relay reconnects automatically.",
+        "broker away": "Check the broker, its address, the login and that user's permissions. The relay reconnects automatically.",
         "no broker": "Set outbox_relay.amqp_url and reload the server. Dropping the relay instead discards its events.",
         "broker blocks": "Clear the broker's memory or disk alarm, or check the topic's leaders. The relay then continues.",
         "consumers behind": "Fix the consumers of the watched queue, or raise max_depth.",
@@ -29,7 +29,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "queue not watched": "Correct the name in watch_queues, declare the queue, or grant the broker user a permission on it.",
     },
     "inbox": {
-        "inbox stalled": "Fix the handler's error, or check the broker, and that the queue exists and has no other consumer.",
+        "inbox stalled": "Fix the cause: the handler's error, the broker or its login, a missing queue, or another consumer.",
         "inbox behind": "Make the handler faster, or split the queue among several inboxes.",
         "inbox failures": "Fix the handler. Then retry the failing events, and resend the dead letters.",
         "inbox dead letters in broker": "Move the messages back to the inbox's queue in RabbitMQ. A purge loses them.",

@@ -30,5 +30,5 @@ def location(pull: Row) -> str:
 
 def backlog_advice(pull: Row) -> str:
     if pull["is_sql_edition"]:
-        return "There, outbox-relay status reports late events, and outbox.event lists all that wait."
+        return "There, outbox-relay status reports late events, and outbox.event lists those that are not pulled yet."
     return "There, count the pending rows of the outbox table."
