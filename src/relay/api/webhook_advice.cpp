@@ -46,6 +46,7 @@ struct RuleEventType {
     std::string entity;
     std::string operation;
     int key_columns = 0;
+    bool hides_old_key = false; // a change of the key is an ordinary update
     bool has_several_tables = false;
 };
 
@@ -79,6 +80,9 @@ std::optional<CopyMistake> mistake_with(const webhook::Options &options, const R
                            "Make sure that the receiver has the event's entity_id as the ID of each document."};
     if (route.method == "DELETE" && !route.has_fields && type.operation == "delete")
         return CopyMistake{"send the same DELETE for every row", "Put {entity_id} into the path."};
+    if (options.mirror && type.operation == "update" && type.hides_old_key)
+        return CopyMistake{"leave the old document in the copy when a row's key changes",
+                           "Give the table's rule an \"entity_id\" that is a unique key, and \"coalesce\": true."};
     return std::nullopt;
 }
 
@@ -86,13 +90,18 @@ std::optional<CopyMistake> mistake_with(const webhook::Options &options, const R
 void warn_of_unsuitable_rules(const webhook::Options &options)
 {
     std::set<std::string_view> named;
-    for (const auto &[name, entity, operation, key_columns, has_several_tables] :
-         pg::select<std::string, std::string, std::string, int, bool>(R"sql(
+    for (const auto &[name, entity, operation, key_columns, hides_old_key, has_several_tables] :
+         pg::select<std::string, std::string, std::string, int, bool, bool>(R"sql(
             SELECT DISTINCT event_type, entity, operation, jsonb_array_length(jsonb_path_query_array(rule, 'lax $.entity_id[*]')),
+                   NOT (rule @> '{"coalesce": true}' OR jsonb_strip_nulls(rule) ?| '{lists, data_query}')
+                   AND (rule @> '{"verbs": {"insert": null}}' OR rule @> '{"verbs": {"delete": null}}' OR NOT EXISTS (
+                       SELECT FROM pg_index WHERE indrelid = target AND indisunique AND indimmediate AND indpred IS NULL
+                          AND indkey[:indnkeyatts - 1] <@ ARRAY(
+                              SELECT attnum FROM pg_attribute WHERE attrelid = target AND rule -> 'entity_id' ? attname))),
                    count(*) OVER (PARTITION BY event_type, operation) > 1
               FROM outbox.rules, outbox.captured_types_of(target) WHERE rule IS NOT NULL ORDER BY 1)sql"))
-        if (const auto mistake =
-                mistake_with(options, {pg::utf8(name), pg::utf8(entity), operation, key_columns, has_several_tables});
+        if (const auto mistake = mistake_with(
+                options, {pg::utf8(name), pg::utf8(entity), operation, key_columns, hides_old_key, has_several_tables});
             mistake && named.insert(mistake->problem).second)
             pg::warn("events of type \"" + name + "\" " + mistake->problem, mistake->hint);
 }
