@@ -27,7 +27,7 @@ def commands(page, start):
     return [text for language, text in blocks(section(page, heading)) if language == "sh"]
 
 
-def run(pg, script, superuser, links, **variables):
+def run(pg, script, superuser, links, typed="", **variables):
     """In the server's directory, where a test puts the files that the guide leaves to its reader. Returns the output."""
     for name, source in links.items():
         link = pg.directory / name
@@ -35,7 +35,8 @@ def run(pg, script, superuser, links, **variables):
             link.parent.mkdir(parents=True, exist_ok=True)
             link.symlink_to(source)
     variables |= {**pg.client_variables(user=superuser), "PATH": f"{pg.bin}:{os.environ['PATH']}"}
-    done = subprocess.run(["bash", "-ec", script], cwd=pg.directory, env=variables, capture_output=True, text=True, check=False)
+    done = subprocess.run(["bash", "-ec", script], cwd=pg.directory, env=variables, capture_output=True, text=True, check=False,
+                          input=typed, start_new_session=True)      # without a terminal, psql's prompts read that input
     assert done.returncode == 0 and "ERROR" not in done.stderr, done.stderr
     return done.stdout
 

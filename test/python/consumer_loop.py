@@ -64,7 +64,6 @@ const {PrismaPg} = require('@prisma/adapter-pg');
 const prisma = new (require('./client').PrismaClient)({adapter: new PrismaPg({})});
 
 async function onEvent(tx, event) {
-  await tx.$executeRaw`SET CONSTRAINTS ALL IMMEDIATE`;
   await tx.activity.create({data: {event_id: event.event_id, event_type: event.event_type}});
 }
 

@@ -230,15 +230,18 @@ def test_each_step_can_be_undone_and_taken_again(pg):
 
 @pytest.mark.long
 @pytest.mark.parametrize("settings", [{"shared_preload_libraries": ""}], ids=["stock server"])
-def test_the_guide_for_a_managed_database(pg, project, make_server, broker, capfd):
+@pytest.mark.parametrize("has_reader", [True, False])
+def test_the_guide_for_a_managed_database(pg, project, make_server, broker, capfd, has_reader):
     def follow(title, block=0, server=pg, user="plane"):
         script = plane_guide.commands(plane_guide.MANAGED, title)[block].replace("docker exec -u postgres outbox ", "")
         return plane_guide.run(server, script, user, {name: SOURCE / name for name in ("demo", "sql")},
-                               SOURCE=f"{pg.dsn(user='plane')} sslmode=verify-full sslrootcert={authority.ca_file}",
-                               RELAY_PASSWORD=sql_edition.FILE_VARIABLES["RELAY_PASSWORD"])
+                               typed=2 * f"{sql_edition.FILE_VARIABLES['RELAY_PASSWORD']}\n",
+                               SOURCE=f"{pg.dsn(user='plane')} sslmode=verify-full sslrootcert={authority.ca_file}")
 
     def start_second_server(trusted):
         (text,) = examples(plane_guide.MANAGED, "yaml")
+        if not has_reader:
+            text = text.replace("fanout\n", "fanout\n    on_unroutable: discard\n")
         file = pg.directory / "outbox.yaml"
         file.write_text(text.replace("db.example.com/plane", f"127.0.0.1:{pg.port}/postgres")
                         .replace("/etc/db-ca.pem", str(trusted.ca_file)), encoding="utf-8")
@@ -252,23 +255,26 @@ def test_the_guide_for_a_managed_database(pg, project, make_server, broker, capf
     pg.require_password("relay")
     pg.restart()
     pg.execute("ALTER ROLE plane CREATEROLE; ALTER DATABASE postgres OWNER TO plane")
-    follow("2. ")
-    follow("3. ")
     with running(project) as (call, output):
+        call(ANN, "create", name="before", assignees=[])
+        wait_until(lambda: "touched 1" in output())
+        follow("2. ")
+        follow("3. ")
         call(ANN, "create", name="auto", assignees=[BOB])
         with pytest.raises(CalledProcessError):
             start_second_server(Authority(pg.directory / "stranger"))
         assert "certificate verify failed" in capfd.readouterr().err
         second = start_second_server(authority)
-        follow("4. ", 1, second, "postgres")
-        wait_until(lambda: broker.depth("my_consumer") == 3)
-        wait_until(lambda: output().count("touched 1") == 1)
+        if has_reader:
+            follow("4. ", 1, second, "postgres")
+            wait_until(lambda: broker.depth("my_consumer") == 3)
+        wait_until(lambda: len(events(second)) == 3 and second.value("SELECT sum(backlog + parked) FROM outbox.stats()") == 0)
     assert events(second) == [("workitem.created", ANN, "USER"), *[("workitem.updated", None, "SYSTEM.AUTOMATION")] * 2]
-    assert pg.value("SELECT name FROM issues") == "auto!!"
+    assert pg.execute("SELECT name FROM issues ORDER BY 1") == [("auto!!",), ("before",)]
     for server in pg, second:
         wait_until(lambda server=server: server.value("SELECT status FROM outbox.health()") == "ok")
 
     follow("Go back")
     pg.execute("INSERT INTO issues (name) VALUES ('old again')")
-    assert pg.execute("SELECT event_type FROM outbox") == [("old.created",)]
+    assert pg.execute("SELECT event_type FROM outbox") == [("old.created",)] * 2
     assert pg.execute("SELECT target FROM outbox.rules") == []
