@@ -4,6 +4,7 @@
 #include "capture/track/track.hpp"
 #include "log/as_owner.hpp"
 #include "pg/compat.hpp"
+#include "pg/encoding.hpp"
 #include "pg/modules.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/option_sql.hpp"

@@ -1,6 +1,7 @@
 #include "pull/source_checks.hpp"
 
 #include "base/option_grammar.hpp"
+#include "pg/guard.hpp"
 #include "relay/store/parked_table.hpp"
 
 namespace outbox::pull {
