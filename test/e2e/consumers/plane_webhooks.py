@@ -229,7 +229,7 @@ def test_a_logical_replica_mirrors_and_sends_the_webhooks_of_its_source(pg, make
     pg.set(**replicas.REPLICA)
     replicas.subscribe(source, pg)
     switch(pg)
-    pg.execute(dict(blocks(section(plane_guide.OTHER_SETUPS, "## On RDS")))["sql"])
+    pg.execute(dict(blocks(section(plane_guide.OTHER_SETUPS, "## On a logical replica")))["sql"])
     receiver.answer = verifier("s")
     source.execute("INSERT INTO webhooks (workspace_id, url, secret_key, issue) VALUES (%s, %s, 's', true)",
                    (WORKSPACE, receiver.url))
