@@ -274,6 +274,6 @@ def test_all_features_work_together_beside_maintenance(broker, receivers, make_s
 
     faults = findings.faults()
     sizes = "; ".join(levels.summary(seconds) for levels in soak.levels.values())
-    note(f"{seconds:g} s, {soak.summary()}; {sizes}; {len(faults)} kinds of fault")
+    note(f"{seconds:g} s, {soak.summary()}; {sizes}; faults: {'; '.join(faults) or 'none'}")
     if faults:
         pytest.fail("\n".join(faults), pytrace=False)

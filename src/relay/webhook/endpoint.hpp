@@ -62,10 +62,11 @@ struct Delivery {
     bool stored = false;  // it has a row in outbox.webhook_delivery
     bool listed = false;  // a checkpoint has written its ID to its page
     bool in_flight = false;
-    // These five are not stored.
+    // The following are not stored.
     Origin origin{};
     bool only_to_transform = false; // its results go back to the table, which decides what they replace
     bool was_unauthorized = false;
+    bool retries_now = false;               // see Scheduler::retry_if_failing()
     std::uint16_t batch_limit = UINT16_MAX; // lower after it was in a batch that failed
     std::shared_ptr<const Route> route{};   // null until it is needed
 

@@ -385,6 +385,8 @@ void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
             return apply_transform_failure(endpoint, delivery, *kind, now);
         return apply_failure(endpoint, delivery, attempt.response, now);
     });
+    if (delivery.retries_now)
+        delivery.next_attempt = now;
     if (!endpoint.policy.is_backing_off()) // an outage says nothing about a tenant
         endpoint.bystanders.failed(delivery);
     if (slows_loads(endpoint, delivery, now))

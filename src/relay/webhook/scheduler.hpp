@@ -87,6 +87,9 @@ class Scheduler {
 
     // Forgets the request for this message, if one is in flight. Same requirement.
     void abandon(WebhookId id, const std::string &message_id);
+    // An operator has asked for retries. A request that is in flight began before the repair, so if it fails, its
+    // deliveries are due immediately.
+    void retry_if_failing(WebhookId id);
 
     // Whether the event may be added now. Otherwise it is deferred.
     bool admit(WebhookId id, const log::EventView &event, WallTime now = {});

@@ -231,6 +231,14 @@ void Scheduler::abandon(WebhookId id, const std::string &message_id)
     }
 }
 
+void Scheduler::retry_if_failing(WebhookId id)
+{
+    for (const auto &[token, request] : requests_)
+        if (request.webhook == id)
+            for (const Position &delivery : request.deliveries)
+                delivery->retries_now = true;
+}
+
 void Scheduler::take_responses(const Now &now)
 {
     for (transport::HttpResponse &response : http_.advance()) {

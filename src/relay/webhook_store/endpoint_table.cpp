@@ -362,6 +362,8 @@ void load_changed_endpoints(Router &router)
                 continue; // a reload reads all its rows
             dropped[id] = remove_requested(router, found->second, request);
         }
+        if (request.retries_now || request.resumes)
+            scheduler.retry_if_failing(id);
         if (request.retries_now)
             make_deliveries_due(id);
         if (request.resumes) {

@@ -1,5 +1,7 @@
 """Pausing, resuming, retrying, skipping and draining any destination, by an operator who has only EXECUTE."""
 
+import threading
+
 import psycopg
 import pytest
 
@@ -94,6 +96,19 @@ def test_retrying_now_does_not_wait_for_the_schedule(pg, receiver):
     assert roles.run(pg, "oncall", "SELECT outbox.retry_now('webhook', 'a')") == [(1,)]
     roles.run(pg, "oncall", "CALL outbox.drain_destination('webhook', 'a')")
     assert len(receiver.accepted()) == 2
+
+
+@pytest.mark.parametrize("verb", ["retry_now", "resume_destination"])
+def test_a_request_that_fails_after_the_repair_is_retried_too(pg, receiver, verb):
+    is_repaired = threading.Event()
+    receiver.answer = lambda request: is_repaired.wait(60) and (500 if request is receiver.requests[0] else 200)
+    create_webhook(pg, receiver, "a", retry_schedule=[3600], timeout=60000)
+    emit(pg, 1, 1)
+    wait_until(lambda: receiver.requests)
+    pg.execute(f"SELECT outbox.{verb}('webhook', 'a')")
+    wait_until(lambda: not pg.execute("TABLE outbox.webhook_change"))
+    is_repaired.set()
+    receiver.wait(1, timeout=20)
 
 
 def test_a_pull_is_paused_and_resumed(pg, make_server):
