@@ -127,22 +127,25 @@ class PullWorker {
     int rereads_ = 0; // in a row
 };
 
-// A worker that yields keeps the lease for its next turn.
+// A worker that yields keeps the lease for its next turn. Without the last mark, the next worker would read the latest
+// rows again, and after a long pause, the log would no longer have the events that make them duplicates.
 End PullWorker::run()
 {
-    std::exception_ptr reason; // the server must not be called inside a catch block
+    End end = End::in_order;
+    std::exception_ptr failure; // the server must not be called inside a catch block
     try {
-        if (work_until_end() == End::yielded)
-            return End::yielded;
+        end = work_until_end();
     } catch (const Stopping &) {
+    } catch (const Dismissed &) {
     } catch (const std::exception &) {
-        reason = std::current_exception();
+        failure = std::current_exception();
     }
-    if (lease_)
+    if (lease_ && end != End::yielded)
         lease_->release(kept_.seen());
-    if (reason)
-        std::rethrow_exception(reason);
-    return End::in_order;
+    if (failure)
+        std::rethrow_exception(failure);
+    kept_.record();
+    return end;
 }
 
 End PullWorker::work_until_end()
@@ -162,7 +165,6 @@ End PullWorker::work_until_end()
             if (worker::yield_requested()) {
                 worker::notes::add_time(last_row_note, last_row_at_);
                 worker::notes::add_time(capture_check_note, capture_checked_at_);
-                kept_.record();
                 return End::yielded;
             }
             if (const auto left = std::chrono::ceil<milliseconds>(until - Clock::now()); left > 0ms)

@@ -88,6 +88,20 @@ def test_rows_are_released_if_the_last_read_of_a_lane_is_a_full_batch(source, se
     wait_kept(source, [])
 
 
+def test_a_pause_makes_the_pull_read_no_row_again(source, set_up, receiver):
+    """After a pause that outlasts the log's retention, nothing would show that such a row is a duplicate."""
+    pg = set_up()
+    for n in range(1, 4):
+        emit(source, n)
+        receiver.wait(n)
+        pg.execute("SELECT outbox.pause_destination(kind, name) FROM outbox.destinations WHERE kind = 'pull'")
+        wait_until(lambda: not pg.pids("outbox_relay pull"))
+        pg.execute("SELECT outbox.resume_destination(kind, name) FROM outbox.destinations WHERE kind = 'pull'")
+    emit(source, 4)
+    wait_pull(pg, "pulled = 4")
+    assert pg.value("SELECT duplicates FROM outbox.pull_stats()") == 0
+
+
 def test_a_dead_letter_keeps_only_its_own_row(source, set_up, receiver):
     receiver.answer = lambda request: 400 if request.json["payload"]["n"] == 2 else 200
     pg = set_up()
