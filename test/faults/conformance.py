@@ -86,7 +86,7 @@ def test_an_outage_loses_nothing_and_uses_no_attempts(pg, destination, judge):
 def test_a_silent_broker_confirms_nothing(pg, destination, judge):
     """A broker that is still working through the abandoned requests can miss the short timeout again. But a lane may
     give up a connection only after it has waited for the whole timeout, so the clock limits how often that happens."""
-    timeout, started = 2, time.monotonic()
+    timeout, started = destination.answers_within, time.monotonic()
     start_draining(pg, destination, confirm_timeout=f"{timeout}s")
     with destination.frozen():
         handlers.emit(pg, 100)

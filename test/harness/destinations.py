@@ -30,6 +30,7 @@ class Destination:
     suffix = ".other"       # as the header "suffix", it selects other_route
     keeps_order = True
     events_per_key = 30     # in a backlog
+    answers_within = 2      # seconds, also on a busy machine
 
     @cached_property
     def other_route(self):

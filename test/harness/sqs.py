@@ -105,6 +105,7 @@ class Sqs(Destination):
     login_error = "SignatureDoesNotMatch"
     suffix = "-other"
     events_per_key = 2      # moto's time per message grows with the length of the queue
+    answers_within = 10     # it works through all requests on one core, also those that the client has abandoned
 
     def __init__(self, moto, fifo=True, certificate=None):
         self.moto, self.process, self.client = moto, moto.process, moto.client("sqs")
