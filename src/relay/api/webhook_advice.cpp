@@ -95,7 +95,7 @@ void warn_of_unsuitable_rules(const webhook::Options &options)
             SELECT DISTINCT event_type, entity, operation, jsonb_array_length(jsonb_path_query_array(rule, 'lax $.entity_id[*]')),
                    NOT (rule @> '{"coalesce": true}' OR jsonb_strip_nulls(rule) ?| '{lists, data_query}')
                    AND (rule @> '{"verbs": {"insert": null}}' OR rule @> '{"verbs": {"delete": null}}' OR NOT EXISTS (
-                       SELECT FROM pg_index WHERE indrelid = target AND indisunique AND indimmediate AND indpred IS NULL
+                       SELECT FROM pg_index WHERE indrelid = target AND indisunique AND indisvalid AND indimmediate AND indpred IS NULL
                           AND indkey[:indnkeyatts - 1] <@ ARRAY(
                               SELECT attnum FROM pg_attribute WHERE attrelid = target AND rule -> 'entity_id' ? attname))),
                    count(*) OVER (PARTITION BY event_type, operation) > 1
