@@ -233,6 +233,8 @@ void Scheduler::abandon(WebhookId id, const std::string &message_id)
 
 void Scheduler::retry_if_failing(WebhookId id)
 {
+    if (!endpoints_.contains(id)) // the requests of a removed endpoint outlive its deliveries
+        return;
     for (const auto &[token, request] : requests_)
         if (request.webhook == id)
             for (const Position &delivery : request.deliveries)
