@@ -40,6 +40,17 @@ class WebhookScheduler : public testing::Test {
     Now now_{transport::Clock::time_point(1h), WallTime(1000h)};
 };
 
+// The sanitizers report it if this touches the freed deliveries.
+TEST_F(WebhookScheduler, ARetryIgnoresTheRequestsOfARemovedEndpoint)
+{
+    send(1, 1, "hang");
+    (void)scheduler_.take_changes();
+    scheduler_.remove(1);
+    scheduler_.retry_if_failing(1);
+    send(2, 1);
+    EXPECT_EQ(scheduler_.endpoints().at(2).state.delivered, 1);
+}
+
 TEST_F(WebhookScheduler, BusyEndpointsThatBeginToHangLeaveRoomForOthers)
 {
     for (WebhookId id = 1; id <= 200; id++) {
