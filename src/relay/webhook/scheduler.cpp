@@ -172,6 +172,9 @@ void Scheduler::remove(WebhookId id)
         return;
     for (const Delivery &delivery : node.mapped().queue)
         bytes_ -= size_of(delivery);
+    for (auto &[token, request] : requests_)
+        if (request.webhook == id)
+            request = {};
     set_timer(node.mapped(), {});
     transform_turns_.remove(id);
     for (auto *ids : {&ready_, &at_request_limit_, &needs_refill_, &needs_deferred_})

@@ -140,7 +140,7 @@ class Scheduler {
 
   private:
     struct Request {
-        WebhookId webhook = 0;
+        WebhookId webhook = 0; // 0 if the request was abandoned or its endpoint removed, so its response is ignored
         std::vector<Position> deliveries{};
         std::optional<LoggedRequest> logged{};
         std::shared_ptr<const AccessToken> token{};

@@ -209,12 +209,10 @@ void Scheduler::send(Endpoint &endpoint, Position first, const Now &now)
 
 void Scheduler::abandon(WebhookId id, const std::string &message_id)
 {
-    if (!endpoints_.contains(id))
-        return;
-    Endpoint &endpoint = endpoints_.at(id);
     for (auto &[token, request] : requests_) {
         if (request.webhook != id)
             continue;
+        Endpoint &endpoint = endpoints_.at(id);
         std::vector<Position> &deliveries = request.deliveries;
         const auto found = std::ranges::find_if(
             deliveries, [&](const Position &each) { return each->content->message_id == message_id; });
@@ -226,15 +224,13 @@ void Scheduler::abandon(WebhookId id, const std::string &message_id)
             endpoint.busy_keys.insert(other->key);
         if (deliveries.empty()) {
             --endpoint.requests;
-            request.webhook = 0; // as for a removed endpoint, the response is ignored
+            request = {};
         }
     }
 }
 
 void Scheduler::retry_if_failing(WebhookId id)
 {
-    if (!endpoints_.contains(id)) // the requests of a removed endpoint outlive its deliveries
-        return;
     for (const auto &[token, request] : requests_)
         if (request.webhook == id)
             for (const Position &delivery : request.deliveries)
@@ -245,10 +241,9 @@ void Scheduler::take_responses(const Now &now)
 {
     for (transport::HttpResponse &response : http_.advance()) {
         Request request = std::move(requests_.extract(response.token).mapped());
-        const auto found = endpoints_.find(request.webhook);
-        if (found == endpoints_.end())
+        if (request.webhook == 0)
             continue;
-        Endpoint &endpoint = found->second;
+        Endpoint &endpoint = endpoints_.at(request.webhook);
         --endpoint.requests;
         if (request.token_for)
             take_token(endpoint, *request.token_for, response, now);
