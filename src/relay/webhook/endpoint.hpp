@@ -66,7 +66,6 @@ struct Delivery {
     Origin origin{};
     bool only_to_transform = false; // its results go back to the table, which decides what they replace
     bool was_unauthorized = false;
-    bool retries_now = false;               // see Scheduler::retry_if_failing()
     std::uint16_t batch_limit = UINT16_MAX; // lower after it was in a batch that failed
     std::shared_ptr<const Route> route{};   // null until it is needed
 
@@ -127,6 +126,7 @@ struct Attempt {
     transport::HttpResponse response;
     std::optional<LoggedRequest> request;
     std::optional<relay::TransformFailure::Kind> transform_failure{}; // no request was made
+    bool predates_repair = false;                                     // see Scheduler::note_repair()
 };
 
 struct Tokens {

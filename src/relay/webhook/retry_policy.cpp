@@ -381,12 +381,17 @@ void apply_batch_failure(Endpoint &endpoint, std::span<const Position> deliverie
         endpoint.state.not_before = std::max(endpoint.state.not_before, now + pause);
 }
 
+void mark_failing(Endpoint &endpoint, WallTime now)
+{
+    count_failure(endpoint);
+    if (endpoint.state.failing_since == WallTime{})
+        endpoint.state.failing_since = now;
+}
+
 bool apply_token_failure(Endpoint &endpoint, const HttpResponse &response, WallTime now)
 {
     State &state = endpoint.state;
-    count_failure(endpoint);
-    if (state.failing_since == WallTime{})
-        state.failing_since = now;
+    mark_failing(endpoint, now);
     if (endpoint.tokens.failing_since == WallTime{})
         endpoint.tokens.failing_since = now;
     state.not_before =

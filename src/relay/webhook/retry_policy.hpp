@@ -36,6 +36,8 @@ void restore_policy(Endpoint &endpoint, const State &state, WallTime now);
 // Takes over the stored state, after a start of the worker or a user's change, and brings the policy in line with it.
 void apply_state(Endpoint &endpoint, const State &state, WallTime now);
 
+// The endpoint counts as failing, but nothing waits for that, and no delivery uses a retry.
+void mark_failing(Endpoint &endpoint, WallTime now);
 // Returns whether this failure has disabled the endpoint. The delivery then stays pending.
 bool apply_failure(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now);
 // The same for a request for a token.

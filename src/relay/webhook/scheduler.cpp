@@ -160,7 +160,8 @@ void Scheduler::configure(Config config, const State &state, WallTime now)
     endpoint.read_page = endpoint.ids_in_page = 0;
     endpoint.scan.reset();
     endpoint.due_pace = endpoint.search_pace = {};
-    endpoint.window = 1;
+    // A request that hangs must not delay the first one after a repair.
+    endpoint.window = std::min(endpoint.requests + 1, endpoint.config.options.max_in_flight);
     evict(endpoint, std::nullopt);
     list(endpoint);
 }
@@ -388,8 +389,6 @@ void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
             return apply_transform_failure(endpoint, delivery, *kind, now);
         return apply_failure(endpoint, delivery, attempt.response, now);
     });
-    if (delivery.retries_now)
-        delivery.next_attempt = now;
     if (!endpoint.policy.is_backing_off()) // an outage says nothing about a tenant
         endpoint.bystanders.failed(delivery);
     if (slows_loads(endpoint, delivery, now))
@@ -419,7 +418,9 @@ void Scheduler::note_failure(Endpoint &endpoint, const Attempt &attempt, const s
     ++counts_.refused;
     endpoint.search.time_lost += attempt.response.duration;
     const bool was_failing = endpoint.state.failing_since != WallTime{};
-    if (apply())
+    if (attempt.predates_repair) // it still counts, or frequent retries could hide a receiver that hangs
+        mark_failing(endpoint, attempt.at);
+    if (!attempt.predates_repair && apply())
         changes_.disabled.push_back(endpoint.config.id);
     else if (!was_failing && endpoint.state.failing_since != WallTime{})
         notify({Notice::Kind::failing, endpoint.config.id, attempt.response.problem()}, attempt.at);

@@ -87,9 +87,9 @@ class Scheduler {
 
     // Forgets the request for this message, if one is in flight. Same requirement.
     void abandon(WebhookId id, const std::string &message_id);
-    // An operator has asked for retries. A request that is in flight began before the repair, so if it fails, its
-    // deliveries are due immediately.
-    void retry_if_failing(WebhookId id);
+    // An operator has asked for retries, which makes the stored deliveries due. A request that is in flight began
+    // before the repair, so if it fails, its rows stay as they are. Requires a store_queue().
+    void note_repair(WebhookId id);
 
     // Whether the event may be added now. Otherwise it is deferred.
     bool admit(WebhookId id, const log::EventView &event, WallTime now = {});
@@ -145,6 +145,7 @@ class Scheduler {
         std::optional<LoggedRequest> logged{};
         std::shared_ptr<const AccessToken> token{};
         std::shared_ptr<const Credentials> token_for{}; // it asks for a token, and has no deliveries
+        bool predates_repair = false;
     };
     // Of all deliveries in memory. Above the soft limit, an endpoint gets one delivery at a time, so that all still
     // make progress. Above the hard limit, it gets none.
@@ -179,7 +180,7 @@ class Scheduler {
     // scheduler_requests.cpp
     void send(Endpoint &endpoint, Position first, const Now &now);
     void start_request(Endpoint &endpoint, transport::HttpRequest message, Request request);
-    void take_token(Endpoint &endpoint, const Credentials &asked_with, const transport::HttpResponse &response,
+    void take_token(Endpoint &endpoint, const Request &request, const transport::HttpResponse &response,
                     const Now &now);
     void conclude(Endpoint &endpoint, Request request, transport::HttpResponse response, const Now &now);
     void settle(Endpoint &endpoint, std::span<const Position> deliveries, Attempt attempt);

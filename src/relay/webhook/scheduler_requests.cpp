@@ -229,12 +229,10 @@ void Scheduler::abandon(WebhookId id, const std::string &message_id)
     }
 }
 
-void Scheduler::retry_if_failing(WebhookId id)
+void Scheduler::note_repair(WebhookId id)
 {
-    for (const auto &[token, request] : requests_)
-        if (request.webhook == id)
-            for (const Position &delivery : request.deliveries)
-                delivery->retries_now = true;
+    for (auto &[token, request] : requests_)
+        request.predates_repair |= request.webhook == id;
 }
 
 void Scheduler::take_responses(const Now &now)
@@ -246,18 +244,18 @@ void Scheduler::take_responses(const Now &now)
         Endpoint &endpoint = endpoints_.at(request.webhook);
         --endpoint.requests;
         if (request.token_for)
-            take_token(endpoint, *request.token_for, response, now);
+            take_token(endpoint, request, response, now);
         else
             conclude(endpoint, std::move(request), std::move(response), now);
         list(endpoint);
     }
 }
 
-void Scheduler::take_token(Endpoint &endpoint, const Credentials &asked_with, const transport::HttpResponse &response,
+void Scheduler::take_token(Endpoint &endpoint, const Request &request, const transport::HttpResponse &response,
                            const Now &now)
 {
     endpoint.is_fetching_token = false;
-    if (endpoint.config.credentials.get() != &asked_with)
+    if (endpoint.config.credentials != request.token_for)
         return;
     TokenAnswer answer = endpoint.tokens.client.take(response, now.steady);
     endpoint.tokens.current = std::move(answer.token);
@@ -275,7 +273,8 @@ void Scheduler::take_token(Endpoint &endpoint, const Credentials &asked_with, co
                     .at = now.wall,
                     .response = {.error = std::move(answer.problem),
                                  .retry_after = response.retry_after,
-                                 .duration = response.duration}};
+                                 .duration = response.duration},
+                    .predates_repair = request.predates_repair};
     name_invalid_pem(endpoint.config, attempt.response);
     name_expired_certificate(endpoint.config, attempt);
     note_failure(endpoint, attempt, [&] { return apply_token_failure(endpoint, attempt.response, now.wall); });
@@ -306,7 +305,10 @@ void Scheduler::conclude(Endpoint &endpoint, Request request, transport::HttpRes
         for (transport::HttpResponse &item : items)
             redact_token(item.excerpt, *request.token);
     }
-    Attempt attempt{.at = now.wall, .response = std::move(response), .request = std::move(request.logged)};
+    Attempt attempt{.at = now.wall,
+                    .response = std::move(response),
+                    .request = std::move(request.logged),
+                    .predates_repair = request.predates_repair};
     if (items.empty())
         settle(endpoint, deliveries, std::move(attempt));
     else
@@ -321,7 +323,10 @@ void Scheduler::settle_items(Endpoint &endpoint, std::span<const Position> deliv
     const auto settle_part = [&](const BatchPart &part, std::size_t count) {
         set_in_flight(part.deliveries, false);
         settle(endpoint, std::span(part.deliveries).first(count),
-               {.at = whole.at, .response = part.response, .request = whole.request});
+               {.at = whole.at,
+                .response = part.response,
+                .request = whole.request,
+                .predates_repair = whole.predates_repair});
     };
     set_in_flight(deliveries, true);
     BatchParts parts = divide(deliveries, std::move(items));
@@ -357,7 +362,8 @@ void Scheduler::settle(Endpoint &endpoint, std::span<const Position> deliveries,
     endpoint.newest_failed_request = std::max(endpoint.newest_failed_request, attempt.response.token);
     name_invalid_pem(endpoint.config, attempt.response);
     name_expired_certificate(endpoint.config, attempt);
-    if (deliveries.size() == 1)
+    const bool predates_repair = attempt.predates_repair;
+    if (deliveries.size() == 1 && !predates_repair)
         return fail(endpoint, deliveries.front(), std::move(attempt));
     forget_routes(deliveries);
     note_failure(endpoint, attempt, [&] {
@@ -365,7 +371,7 @@ void Scheduler::settle(Endpoint &endpoint, std::span<const Position> deliveries,
         return false;
     });
     log_attempt(endpoint, std::move(attempt));
-    if (!endpoint.is_sending(now))
+    if (predates_repair || !endpoint.is_sending(now))
         evict(endpoint, std::nullopt);
 }
 

@@ -363,7 +363,7 @@ void load_changed_endpoints(Router &router)
             dropped[id] = remove_requested(router, found->second, request);
         }
         if (request.retries_now || request.resumes)
-            scheduler.retry_if_failing(id);
+            scheduler.note_repair(id);
         if (request.retries_now)
             make_deliveries_due(id);
         if (request.resumes) {

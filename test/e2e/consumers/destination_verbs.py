@@ -99,16 +99,40 @@ def test_retrying_now_does_not_wait_for_the_schedule(pg, receiver):
 
 
 @pytest.mark.parametrize("verb", ["retry_now", "resume_destination"])
-def test_a_request_that_fails_after_the_repair_is_retried_too(pg, receiver, verb):
-    is_repaired = threading.Event()
-    receiver.answer = lambda request: is_repaired.wait(60) and (500 if request is receiver.requests[0] else 200)
-    create_webhook(pg, receiver, "a", retry_schedule=[3600], timeout=60000)
+def test_a_request_that_fails_after_the_repair_does_not_undo_it(pg, receiver, verb):
+    def answer(request):
+        is_first = request is next(each for each in receiver.requests if each.path == request.path)
+        is_repaired.wait(60)
+        return failures[request.path[1:]] if is_first else (200, {}, b'{"access_token": "t"}')
+
+    is_repaired, later = threading.Event(), (503, {"retry-after": "3600"}, b"")
+    failures = {"plain": 500, "later": later, "gone": 410, "token": later, "authorized": 200}
+    receiver.answer = answer
+    for name in ("plain", "later", "gone"):
+        create_webhook(pg, receiver, name, retry_schedule=[3600], timeout=60000)
+    create_webhook(pg, receiver, "authorized", timeout=60000,
+                   auth={"token_url": f"{receiver.url}/token", "client_id": "me", "client_secret": "secret"})
     emit(pg, 1, 1)
-    wait_until(lambda: receiver.requests)
-    pg.execute(f"SELECT outbox.{verb}('webhook', 'a')")
+    wait_until(lambda: len(receiver.requests) == 4)
+    pg.execute(f"SELECT outbox.{verb}('webhook', name) FROM outbox.webhooks")
     wait_until(lambda: not pg.execute("TABLE outbox.webhook_change"))
     is_repaired.set()
+    for name in ("plain", "later", "gone", "authorized"):
+        wait_webhook(pg, name, "(state, delivered, failed) = ('active', 1, 1)", 20)
+
+
+def test_a_request_that_hangs_during_a_retry_holds_back_no_other_key_and_uses_no_attempt(pg, receiver):
+    may_fail = threading.Semaphore(0)
+    receiver.answer = lambda request: may_fail.acquire(timeout=60) and 500 if request.body == receiver.requests[0].body else 200
+    create_webhook(pg, receiver, "a", timeout=60000)
+    emit(pg, 2, 1)
+    wait_until(lambda: receiver.requests)
+    pg.execute("SELECT outbox.retry_now('webhook', 'a')")
     receiver.wait(1, timeout=20)
+    may_fail.release()
+    wait_webhook(pg, "a", "(state, failed) = ('failing', 1)")
+    assert pg.execute("SELECT attempts FROM outbox.webhook_delivery") == [(0,)]
+    may_fail.release()
 
 
 def test_a_pull_is_paused_and_resumed(pg, make_server):
