@@ -155,7 +155,7 @@ End PullWorker::work_until_end()
     while (!exceeds_memory_limit(slot_, display_)) {
         milliseconds pause{};
         if (const auto delay = report_failure([&] { pause = work(); }))
-            pause = *delay;
+            pause = report_failure([&] { kept_.record(); }).value_or(*delay); // the source may be down for long
         auto until = Clock::now() + pause;
         const std::uint32_t changes = config_changes();
         worker::report_next_work(Clock::now() + rest_between_turns(pause));

@@ -102,6 +102,15 @@ def test_a_pause_makes_the_pull_read_no_row_again(source, set_up, receiver):
     assert pg.value("SELECT duplicates FROM outbox.pull_stats()") == 0
 
 
+def test_the_last_rows_get_their_mark_while_the_source_is_down(source, set_up, receiver):
+    pg = set_up()
+    for n in range(1, 4):
+        emit(source, n)
+        receiver.wait(n)
+    source.stop("immediate")
+    wait_until(lambda: pg.value("SELECT max(last_id) > (SELECT max(id) FROM outbox.event) FROM outbox.pull_mark"), 10)
+
+
 def test_a_dead_letter_keeps_only_its_own_row(source, set_up, receiver):
     receiver.answer = lambda request: 400 if request.json["payload"]["n"] == 2 else 200
     pg = set_up()
