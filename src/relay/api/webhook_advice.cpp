@@ -86,7 +86,7 @@ std::optional<CopyMistake> mistake_with(const webhook::Options &options, const R
     return std::nullopt;
 }
 
-// Each kind of mistake is named once.
+// Each kind of mistake is named once. The test for a unique key follows is_key() in capture/rule/defaults.cpp.
 void warn_of_unsuitable_rules(const webhook::Options &options)
 {
     std::set<std::string_view> named;
@@ -97,7 +97,7 @@ void warn_of_unsuitable_rules(const webhook::Options &options)
                    AND (rule @> '{"verbs": {"insert": null}}' OR rule @> '{"verbs": {"delete": null}}' OR NOT EXISTS (
                        SELECT FROM pg_index WHERE indrelid = target AND indisunique AND indisvalid AND indimmediate AND indpred IS NULL
                           AND indkey[:indnkeyatts - 1] <@ ARRAY(
-                              SELECT attnum FROM pg_attribute WHERE attrelid = target AND rule -> 'entity_id' ? attname))),
+                              SELECT attnum FROM pg_attribute WHERE attrelid = target AND attnotnull AND rule -> 'entity_id' ? attname))),
                    count(*) OVER (PARTITION BY event_type, operation) > 1
               FROM outbox.rules, outbox.captured_types_of(target) WHERE rule IS NOT NULL ORDER BY 1)sql"))
         if (const auto mistake = mistake_with(

@@ -11,7 +11,10 @@ TABLES = """
     CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (id int PRIMARY KEY);
     SELECT outbox.track(name, '{"entity": "shared", "coalesce": true}') FROM unnest('{a, b}'::regclass[]) AS name;
     CREATE TABLE slug (id int PRIMARY KEY, slug text); CREATE TABLE late (id int PRIMARY KEY DEFERRABLE);
-    CREATE TABLE kept (id int PRIMARY KEY);
+    CREATE TABLE kept (id int PRIMARY KEY); CREATE TABLE nullable (id int PRIMARY KEY, code text UNIQUE);
+    CREATE TABLE invalid (id int PRIMARY KEY, code text NOT NULL); CREATE UNIQUE INDEX unfinished ON invalid (code);
+    UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'unfinished'::regclass;
+    SELECT outbox.track(name, '{"entity_id": "code"}') FROM unnest('{nullable, invalid}'::regclass[]) AS name;
     SELECT outbox.track('slug', '{"entity_id": "slug"}'), outbox.track('late', '{"coalesce": false}'),
            outbox.track('kept', '{"verbs": {"delete": null}}');
     CREATE FUNCTION lines(event jsonb, destination text) RETURNS text LANGUAGE sql RETURN 'a'"""
@@ -22,7 +25,8 @@ MISTAKES = [
     ({"requests": {"pair.deleted": "DELETE /{entity_id}"}}, "a composite key"),
     ({"body": "batch", "transform": "lines"}, "into a JSON array"),
     ({"mirror": True, "entities": "shared"}, "several tables"),
-    *(({"mirror": True, "entities": table}, "when a row's key changes") for table in ("slug", "late", "kept")),
+    *(({"mirror": True, "entities": table}, "when a row's key changes")
+      for table in ("slug", "late", "kept", "nullable", "invalid")),
     ({"mirror": True, "entities": "pair"}, None),
     ({"mirror": True, "entities": "t", "requests": {"t.*": "POST /doc"}}, "no request of their own"),
     ({"mirror": True, "entities": "t", "requests": {"*": "PUT /{entity_id}", "*.truncated": "DELETE /all"}}, None),
