@@ -270,7 +270,7 @@ void Keeper::note_pause(const Relay &relay)
         if (worker::notes::remove(topic))
             pg::call([&] {
                 ereport(LOG, errmsg("outbox_relay: %s \"%s\" was resumed", relay.noun(), relay.name.c_str()),
-                        errdetail("Resumed by %s.", relay.resumed_by.c_str()));
+                        relay.resumed_by.empty() ? 0 : errdetail("Resumed by %s.", relay.resumed_by.c_str()));
             });
         return;
     }
