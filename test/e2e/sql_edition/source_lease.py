@@ -237,7 +237,8 @@ def test_a_source_that_went_back_starts_a_new_epoch_and_is_reported(make_server,
     assert problems(pg) == {}
 
 
-@pytest.mark.parametrize("first", ["second server", pytest.param("source", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("first", ["second server", "source"])
 def test_kept_events_of_1_6_arrive_whichever_server_is_updated_first(make_server, receiver, first):
     def update_second_server():
         pg.stop()
